@@ -28,6 +28,7 @@ import (
 	"quorumkit.invalid/rpc/internal/permissions"
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/privateapi"
+	"quorumkit.invalid/rpc/internal/scrub"
 	"quorumkit.invalid/rpc/internal/server"
 )
 
@@ -199,6 +200,7 @@ func run(ctx context.Context, o options) error {
 	if err := guardFillerBlocks(ctx, client, table); err != nil {
 		fmt.Printf("WARN cannot tell whether the chain has filler blocks: %v\n", err)
 	}
+	scrub.Register(table, client, o.privateState.Store, o.privateState.Secret)
 	socket, err := server.ListenUnix(o.socket)
 	if err != nil {
 		return err

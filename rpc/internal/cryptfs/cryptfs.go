@@ -25,7 +25,7 @@ import (
 
 const (
 	magic      = "QKcrypt1"
-	headerSize = 32 // the magic, 8 bytes that identify the key, and the IV
+	HeaderSize = 32 // the magic, 8 bytes that identify the key, and the IV
 	// mark is the file that shows that no file of a directory is in the clear. `quorumkit keys` reads it too.
 	mark = "ENCRYPTED"
 )
@@ -40,7 +40,7 @@ func ForDirectory(directory string, secret []byte) (vfs.FS, error) {
 	isEncrypted := err == nil
 	if secret == nil {
 		if isEncrypted {
-			return nil, fmt.Errorf("%s is encrypted, and its key is missing: restore the key, or move the directory away", directory)
+			return nil, fmt.Errorf("%s is encrypted, and its key is missing: restore the key, or have the private state built again", directory)
 		}
 		return vfs.Default, nil
 	}
@@ -113,7 +113,7 @@ func (c *cryptFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error)
 	if err != nil {
 		return nil, err
 	}
-	var header [headerSize]byte
+	var header [HeaderSize]byte
 	if _, err := plain.ReadAt(header[:], 0); err != nil && err != io.EOF {
 		return nil, errors.Join(err, plain.Close())
 	} else if err == io.EOF || !bytes.HasPrefix(header[:], []byte(magic)) {
@@ -121,7 +121,7 @@ func (c *cryptFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error)
 	}
 	if !bytes.HasPrefix(header[:], c.prefix) {
 		plain.Close()
-		return nil, fmt.Errorf("%s is encrypted with another key: restore that key, or move the directory away", name)
+		return nil, fmt.Errorf("%s is encrypted with another key: restore that key, or have the private state built again", name)
 	}
 	return &file{File: plain, block: c.block, iv: [aes.BlockSize]byte(header[len(c.prefix):])}, nil
 }
@@ -177,7 +177,7 @@ func (f *file) apply(to, from []byte, offset int64) {
 }
 
 func (f *file) ReadAt(p []byte, offset int64) (int, error) {
-	n, err := f.File.ReadAt(p, headerSize+offset)
+	n, err := f.File.ReadAt(p, HeaderSize+offset)
 	f.apply(p[:n], p[:n], offset)
 	return n, err
 }
@@ -201,7 +201,7 @@ func (f *file) Write(p []byte) (int, error) {
 
 func (f *file) WriteAt([]byte, int64) (int, error) { return 0, errors.ErrUnsupported }
 
-func (f *file) SyncTo(length int64) (bool, error) { return f.File.SyncTo(headerSize + length) }
+func (f *file) SyncTo(length int64) (bool, error) { return f.File.SyncTo(HeaderSize + length) }
 
 func (f *file) Stat() (vfs.FileInfo, error) {
 	info, err := f.File.Stat()
@@ -210,4 +210,4 @@ func (f *file) Stat() (vfs.FileInfo, error) {
 
 type contentInfo struct{ vfs.FileInfo }
 
-func (i contentInfo) Size() int64 { return i.FileInfo.Size() - headerSize }
+func (i contentInfo) Size() int64 { return i.FileInfo.Size() - HeaderSize }

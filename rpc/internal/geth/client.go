@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidwall/gjson"
@@ -40,6 +41,7 @@ type Client struct {
 
 	path    string
 	idle    chan *conn
+	missed  atomic.Uint64
 	batcher combine.Queue[*jsonrpc.Request, []byte]
 }
 
@@ -90,7 +92,9 @@ func (c *Client) Do(ctx context.Context, req *jsonrpc.Request) ([]byte, error) {
 	if IsBatchable(req) {
 		return c.batcher.Do(ctx, req.Method, req)
 	}
-	return c.roundTrip(ctx, append(req.Encode(), '\n'), !req.IsNotification()) // the signer reads lines
+	response, err := c.roundTrip(ctx, append(req.Encode(), '\n'), !req.IsNotification()) // the signer reads lines
+	c.noteMissed(req, response)
+	return response, err
 }
 
 // Batch sends requests in one message. It returns the responses in the same order, with nil for a notification.

@@ -6,9 +6,12 @@ import (
 	"errors"
 	"net"
 	"syscall"
+	"time"
 
 	"quorumkit.invalid/rpc/internal/methods"
 )
+
+const acceptPause = 100 * time.Millisecond
 
 // ListenUnix opens a unix socket that only this user can connect to.
 func ListenUnix(path string) (net.Listener, error) {
@@ -21,8 +24,11 @@ func ListenUnix(path string) (net.Listener, error) {
 func ServeSocket(listener net.Listener, table *methods.Table, modules []string) {
 	for {
 		conn, err := listener.Accept()
-		if err != nil {
+		if errors.Is(err, net.ErrClosed) {
 			return
+		} else if err != nil { // such as a shortage of file descriptors, which passes
+			time.Sleep(acceptPause)
+			continue
 		}
 		go endpoint{table: table, modules: modules}.serveStream(socket{conn, json.NewDecoder(bufio.NewReader(conn))})
 	}

@@ -18,6 +18,7 @@ from quorumkit.cli.programs import run_
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.stores import STORE_NAMES, StoreName
 
 if TYPE_CHECKING:
     from quorumkit.model.control_methods import ControlMethod
@@ -67,7 +68,7 @@ def node_status(directory: Path | None, as_json: bool) -> None:
 
 @click.group()
 def node() -> None:
-    """Stop, start or restart one node; add, remove and replace nodes; run the node program.
+    """Stop, start or restart one node; add, remove, repair and replace nodes; run the node program.
 
     \b
     quorumkit node stop node3
@@ -87,10 +88,8 @@ def _command(change: Change, past: str) -> click.Command:
     def command(names: tuple[str, ...], directory: NetworkDirectory, as_json: bool, yes: bool = True) -> None:
         network = load_network(directory)
         warning = _why_blocks_stop(network, names) if change == "stop" else None
-        if warning and not as_json:
-            warn(warning)
-            if not yes and is_terminal(sys.stdin):
-                click.confirm("Continue?", abort=True, err=True)
+        if not as_json:
+            _confirm(warning, yes=yes)
         chosen = asyncio.run(change_nodes(change, network, names))
         if change != "stop":
             with ProgressLine(quiet=as_json) as progress:
@@ -104,6 +103,43 @@ def _command(change: Change, past: str) -> click.Command:
     if change == "stop":
         command = click.option("--yes", is_flag=True, help="Do not ask for confirmation, even if blocks stop.")(command)
     return command
+
+
+@node.command()
+@click.argument("name", metavar="NODE")
+@click.argument("stores", metavar="STORE...", nargs=-1, required=True, type=click.Choice(STORE_NAMES))
+@directory_option
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation, even if blocks stop meanwhile.")
+@json_option
+def repair(name: str, stores: tuple[StoreName, ...], directory: NetworkDirectory, yes: bool, as_json: bool) -> None:
+    """Restart a node without a damaged store, whose content it then derives or fetches again.
+
+    The node's problem names the store: chain, consensus, payloads, private-state or last-vote. The old files are kept.
+
+    \b
+    quorumkit node repair node3 chain
+    """
+    from quorumkit.operations.lifecycle.repair import repair_node
+    from quorumkit.operations.network import load_network
+
+    network = load_network(directory)
+    [name] = network.chosen([name])
+    if not as_json:
+        _confirm(_why_blocks_stop(network, [name]), yes=yes)
+    with ProgressLine(quiet=as_json) as progress:
+        kept = asyncio.run(repair_node(network, name, stores, progress))
+    if as_json:
+        print_json({"node": name, "stores": stores, "kept": kept})
+    else:
+        old = f"; the old files are in its {' and '.join(kept)}, until you delete them" if kept else ""
+        print_done(f"{network.label(name)}: repaired, and in sync{old}")
+
+
+def _confirm(warning: str | None, *, yes: bool) -> None:
+    if warning:
+        warn(warning)
+        if not yes and is_terminal(sys.stdin):
+            click.confirm("Continue?", abort=True, err=True)
 
 
 def _why_blocks_stop(network: OpenNetwork, names: Sequence[str]) -> str | None:

@@ -209,6 +209,7 @@ def run_(
     quorumkit node run /node --exchange --validators 5 --peer-prefix node --join-secret-file /run/secrets/join
     """
     from quorumkit.backup.schedule import ScheduledBackups
+    from quorumkit.duties.extension import Duties
     from quorumkit.faults.effects import FaultInjection
     from quorumkit.node.admission import Admissions
     from quorumkit.node.key_service import KeyServiceWatch
@@ -225,6 +226,7 @@ def run_(
     state = state or nodes[0] / ".state"
     admissions, rotation = Admissions(), KeyRotation()
     extensions: list[Extension] = [admissions, FaultInjection(), rotation, ScheduledBackups(), KeyServiceWatch()]
+    extensions.append(Duties())
     if owner := read_owner(state):
         extensions.append(OwnerWatch(owner))
     if exchange or given["invitation_file"]:

@@ -23,6 +23,7 @@ from quorumkit.model.node_record import (
 )
 from quorumkit.model.rpc_access import AccessRecord, ServerRecord
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.stores import repair_command
 from quorumkit.util.files import to_json
 
 
@@ -153,5 +154,5 @@ def check_state_scheme(engine: Engine, requested: str, nodes: Iterable[Path]) ->
                 f"engine.state: {requested}: the chain of {node.name} was created with {' or '.join(states)},"
                 f" and {engine.kind} cannot change that",
                 hint=f"restore `state: {states[0]}`, or create a new network. If you did not change it, the database is"
-                f" damaged: move {node / engine.chain} away, and the node fetches the chain again",
+                f" damaged: {repair_command(node.name, 'chain')}",
             )

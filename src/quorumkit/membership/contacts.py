@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
 
 from quorumkit.membership.http_api import RefusedError
 from quorumkit.membership.membership import HAS_OLD_KEYS
@@ -11,6 +12,7 @@ from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY, UNKN
 from quorumkit.model.network import node_name
 from quorumkit.model.problems import Problem
 from quorumkit.model.roster import WAY_BACK
+from quorumkit.model.unknown_members import forget_unknown_members, note_unknown_member
 from quorumkit.node.roster import LiveRoster
 from quorumkit.util.sealed_http import Refusal
 
@@ -23,8 +25,8 @@ _MAX_REMEMBERED = 20
 class Contacts:
     """The results of the latest contact with each member, by ordinal."""
 
-    def __init__(self, roster: LiveRoster, label: Callable[[int], str]) -> None:
-        self._roster, self._label = roster, label
+    def __init__(self, roster: LiveRoster, label: Callable[[int], str], directory: Path) -> None:
+        self._roster, self._label, self._directory = roster, label, directory
         self._refusing: dict[int, Problem] = {}
         self._closed: dict[int, Collection[int]] = {}
         self._outdated: set[int] = set()
@@ -73,6 +75,7 @@ class Contacts:
     def accepted(self, ordinal: int) -> None:
         """Notes that this node has accepted the document that a member sent about itself."""
         self._outdated.discard(ordinal)
+        forget_unknown_members(self._directory, node_name(ordinal))
         self._end(ordinal)
 
     def refuse(self, ordinal: int, refusal: Refusal, *, is_holder: bool) -> None:
@@ -85,6 +88,7 @@ class Contacts:
             text = f"it refuses a node that calls itself {self._label(ordinal)}, as no validator that it knows vouches"
             remedy = f"if this node was away while the members changed, {WAY_BACK}"
             self._remember(ordinal, Problem(UNKNOWN_MEMBER, f"{text} for it", remedy))
+            note_unknown_member(self._directory, node_name(ordinal))
         elif refusal.code not in ("expelled", "replaced"):
             text = f"it refuses {self._label(ordinal)} ({refusal.message})"
             self._remember(ordinal, Problem("refusing", text, refusal.hint or ""))

@@ -83,7 +83,7 @@ class LocalNode:
         """Returns a value that is different for each start of the node's parts; None unless all of them listen."""
         self.restart_client: Callable[[str], None] = lambda reason: None
         self.roster = roster
-        self.contacts = Contacts(roster, self.label)
+        self.contacts = Contacts(roster, self.label, directory)
         self.settings = settings
         self.store = ExchangeStore(directory)
         self.client = client

@@ -14,6 +14,8 @@ ControlMethod: TypeAlias = (
     | Annotated[Literal["node_stop"], "nodes", "Stops nodes, and waits until their processes have ended."]
     | Annotated[Literal["node_restart"], "nodes", "Stops nodes, and starts them again."]
     | Annotated[Literal["node_reload"], "nodes", "Applies the changes of their files that need no restart."]
+    | Annotated[Literal["node_probe"], "node", "Probes its stores now, and updates its problems."]
+    | Annotated[Literal["node_repair"], "node, stores", "Restarts it without these stores; returns where they are."]
     | Annotated[Literal["node_drop"], "nodes", "Stops nodes, and forgets them."]
     | Annotated[Literal["node_carry"], "directories", "Runs these nodes too."]
     | Annotated[Literal["supervisor_info"], "", "Returns the process id, the network and the health port."]

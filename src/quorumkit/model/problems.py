@@ -35,6 +35,8 @@ class Kind:
     """Whether the chain makes no blocks, as far as this node sees."""
     fails_up: bool = False
     """Whether `up` fails at once, as waiting cannot end the problem."""
+    spoils_backups: bool = False
+    """Whether a copy of the node would have the problem too, so that it must displace no backup."""
     checklist: Literal["validators", "keys", "TLS", "backups", "disks"] | None = None
     """The item of `doctor`'s checklist that cannot be "ok" beside the problem."""
 
@@ -46,6 +48,18 @@ OF_THE_NODE: Mapping[str, Kind] = {
         "its JSON-RPC server or transaction manager is restarting, keeps exiting, or has not answered for 15 s. The "
         "node [restarts it](nodes.md#restarts-and-logs) alone. Without the JSON-RPC server the node is `syncing`"
     ),
+    "store_damaged": Kind(
+        "a [probe](#duties) has found damage in a store; the remedy names the `quorumkit node repair`",
+        spoils_backups=True,
+        checklist="disks",
+    ),
+    "store_fails": Kind("its payload store or its directory cannot be written or read", checklist="disks"),
+    "cannot_restart": Kind(
+        "a file that its next start needs, such as a key, is missing or damaged",
+        hidden_by=("store_damaged",),
+        checklist="disks",
+    ),
+    "unproven": Kind("a probe has had no result for 5 minutes", hidden_by=("not_ready", "process_down")),
     "clock": Kind("its clock differs from the chain's time by 10 s or more", invariant="clocks"),
     "disk": Kind("its disk is full within 14 days", warning=True, checklist="disks"),
     "certificate": Kind(
@@ -84,12 +98,18 @@ OF_THE_NODE: Mapping[str, Kind] = {
 
 OF_THE_CHAIN: Mapping[str, Kind] = {
     "validator_absent": Kind(
-        "a seat cannot vote: its member is not connected, is denied or expelled, or does not run the seat's key",
+        "a seat cannot vote: its member is not connected, is denied or expelled, does not run the seat's key, "
+        "or has signed nothing for three of its turns and 20 s",
         invariant="validators",
         checklist="validators",
     ),
     "no_quorum": Kind(
         "fewer validators can vote than blocks need", invariant="validators", stops_blocks=True, checklist="validators"
+    ),
+    "double_vote": Kind(
+        "a block proves that a validator has voted twice. It lasts until that key has no seat",
+        invariant="validators",
+        checklist="validators",
     ),
     "member_absent": Kind("a peer without a seat is not connected", invariant="peers"),
     "peers_missing": Kind(

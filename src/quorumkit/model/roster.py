@@ -11,6 +11,12 @@ from quorumkit.model.problems import Problem
 
 WAY_BACK = "ask a member for `quorumkit members invite NAME --returning`, and use it with `quorumkit join`"
 
+UNSIGNED = "unsigned_heights"
+"""Figure: the heights since each validator last signed or proposed, by the name of its node."""
+
+_SILENT_TURNS, _SILENT_SECONDS = 3, 20.0
+"""Turns of its own, and seconds, that a connected validator must have missed to count as absent."""
+
 
 @dataclass(frozen=True)
 class ChainReading:
@@ -64,6 +70,30 @@ def _accounts(*identities: PublicIdentity) -> list[str]:
     return [identity.account.lower() for identity in identities if identity.account != NO_ACCOUNT]
 
 
+class Silence:
+    """Finds the validators that are connected, and yet sign nothing."""
+
+    def __init__(self) -> None:
+        self.names: set[str] = set()
+        self._missed: dict[str, tuple[int, float]] = {}
+        """The heights that each validator has missed in a row, and the time of the first."""
+
+    def see_height(self, missing: Iterable[str], *, seats: int, now: float) -> None:
+        """Takes the validators that have not signed a new height. `now` is in seconds of any one clock."""
+        before = ((name, *self._missed.get(name, (0, now))) for name in missing)
+        self._missed = {name: (count + 1, since) for name, count, since in before}
+        self.names = {
+            name
+            for name, (count, since) in self._missed.items()
+            if count >= _SILENT_TURNS * seats and now - since >= _SILENT_SECONDS
+        }
+
+    def excuse(self, names: Collection[str]) -> None:
+        """Starts over for validators that are away, as an idle chain gives them no height to sign on their return."""
+        self.names.difference_update(names)
+        self._missed = {name: missed for name, missed in self._missed.items() if name not in names}
+
+
 @dataclass(frozen=True)
 class Attendance:
     """The members of a roster that take part now, as one node sees it. Members are named as nodes: `node2`."""
@@ -73,6 +103,8 @@ class Attendance:
     """The node's peers that its consensus client is not connected to."""
     outdated: Collection[str] = ()
     """Members that run with keys that they have replaced."""
+    silent: Collection[str] = ()
+    """See `Silence`."""
 
     @property
     def absent(self) -> list[Seat]:
@@ -118,7 +150,9 @@ class Attendance:
             why = "has its seat under a key that its node does not have"
             remedy = "finish the `quorumkit keys rotate` or `quorumkit node replace` that changed the key"
         elif member.own:
-            return None
+            remedy = f"see `quorumkit logs {member.label}`, its clock and its load"
+            text = "it has signed none of the last blocks"
+            return Problem("validator_absent", text, remedy) if member.name in self.silent else None
         elif member.expelled:  # the nodes vote it out, unless it is one of the last four
             why, remedy = "is expelled, but still has a seat", "vote in a successor with `quorumkit validators add`"
         elif member.denied:
@@ -127,6 +161,8 @@ class Attendance:
             why, remedy = "runs with keys that it has replaced", "its operator must run `quorumkit keys rotate`"
         elif member.name in self.unconnected:
             why, remedy = "is not connected", "its node must run, and its ports must be open"
+        elif member.name in self.silent:
+            why, remedy = "is connected, but has signed none of the last blocks", "its operator must see its status"
         else:
             return None
         label = member.label if member else None

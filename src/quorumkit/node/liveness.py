@@ -6,7 +6,6 @@ import asyncio
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Self
 
 from quorumkit.engines.process_spec import LivenessProbe
 from quorumkit.errors import RpcError
@@ -58,55 +57,34 @@ async def until_unresponsive(
     """Returns once the client in a node directory has answered at least once and then not for `SILENT_AFTER`; otherwise
     never. `on_late` is told whether an answer is late.
 
-    An error counts as an answer. If nothing listens on the socket, the client is still starting or already ending, and
-    does not count as hung.
+    Each request has a new connection, as a process can serve its old ones and accept no more. An error counts as an
+    answer. Before the first answer, the client is still starting, and does not count as hung.
     """
-    socket = directory / sign.socket
-    has_answered = False
+    await _until_answered(directory, sign)
+    while True:
+        await asyncio.sleep(PROBE_INTERVAL)
+        if not await _ends_in_time(asyncio.create_task(_until_answered(directory, sign)), pid, on_late):
+            return
+
+
+async def _until_answered(directory: Path, sign: LivenessProbe) -> None:
     while True:
         try:
-            connection = await (_HttpConnection if sign.is_http else IpcRpc).connect(socket)
-        except RpcError:
-            await asyncio.sleep(POLL_INTERVAL)
-            continue
-        async with connection:
-            while connection.is_open:
-                answered = await _is_answered(connection, sign.method, pid, on_late)
-                if has_answered and not answered:
-                    return
-                has_answered |= answered and connection.is_open
-                await asyncio.sleep(PROBE_INTERVAL if connection.is_open else POLL_INTERVAL)
+            if sign.is_http:
+                await unix_http_get(directory / sign.socket, f"/{sign.method}", timeout=None)
+            else:
+                async with await IpcRpc.connect(directory / sign.socket) as rpc:
+                    await rpc.call(sign.method, timeout=float("inf"))
+        except RpcError as error:
+            if error.code is None:
+                await asyncio.sleep(POLL_INTERVAL)
+                continue
+        return
 
 
-class _HttpConnection:
-    """Connection to a process with HTTP probes. Each request opens its own connection."""
-
-    def __init__(self, socket: Path) -> None:
-        self._socket = socket
-        self.is_open = True
-
-    @classmethod
-    async def connect(cls, socket: Path) -> Self:
-        return cls(socket)
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *exc: object) -> None:
-        pass
-
-    async def call(self, method: str, *params: Any, timeout: float) -> Any:
-        try:
-            return await unix_http_get(self._socket, f"/{method}", timeout=None)
-        except RpcError:
-            self.is_open = False
-            raise
-
-
-async def _is_answered(rpc: IpcRpc | _HttpConnection, method: str, pid: int, on_late: Callable[[bool], None]) -> bool:
-    """Whether the request is answered, or the connection closed, within `SILENT_AFTER`."""
+async def _ends_in_time(request: asyncio.Task[None], pid: int, on_late: Callable[[bool], None]) -> bool:
+    """Whether the request is answered within `SILENT_AFTER`."""
     waiting, checks = AnswerTimer(time.monotonic()), 0
-    request = asyncio.create_task(rpc.call(method, timeout=float("inf")))
     try:
         while not (await asyncio.wait([request], timeout=POLL_INTERVAL))[0]:
             if waiting.look(time.monotonic(), stopped=_is_stopped(pid)) >= SILENT_AFTER:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import re
 import shutil
 import sys
 import time
@@ -14,12 +13,15 @@ from pathlib import Path
 from typing import Protocol
 
 from quorumkit import __version__
+from quorumkit.engines.storage import storage_of
 from quorumkit.errors import QuorumkitError
+from quorumkit.model.health import label_of
 from quorumkit.model.last_role import last_role, note_role
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.model.problems import ProblemList
 from quorumkit.model.seal import KeysSpec
+from quorumkit.model.stores import for_node
 from quorumkit.node.group import Group, GroupExit, TaskServices, explained
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
 from quorumkit.node.prepare import Preparation, Prepared, chain_reset_problem
@@ -27,6 +29,7 @@ from quorumkit.node.process import RestartPolicy
 from quorumkit.node.roster import LiveRoster
 from quorumkit.node.sealing import wait_for_seal
 from quorumkit.node.state import RunningState, Watch
+from quorumkit.node.upkeep import Upkeep, explain_disk_problem
 from quorumkit.util.reporting import one_line
 
 
@@ -90,6 +93,9 @@ class Node:
         self.before_removing: Callable[[], Awaitable[None]] | None = None
         """Awaited before the node votes a validator out. Its welcomes count only while it is one, so the exchange
         fetches them first."""
+        self.probe: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
+        """Probes the node's stores now, and updates its problems."""
+        self.upkeep = Upkeep(directory, self.log)
         self.start_hooks: list[StartHook] = []
         self._preparation: Preparation | None = None
         self._group: Group | None = None
@@ -176,7 +182,9 @@ class Node:
         Raises:
             CorruptFileError: the record is missing or invalid.
         """
+        self.upkeep.keep_configuration()
         record = read_record(self.directory)
+        self.upkeep.storage = storage_of(record)
         self._record = record.with_client(self.status.build) if self.status.build else record
         self.network = record.network
         self.status.describe(self._record)
@@ -281,6 +289,10 @@ class Node:
 
     async def _prepare(self) -> Prepared | None:
         """Prepares the start; raises the errors of `Preparation.run`."""
+        self.upkeep.keep_configuration()
+        await asyncio.to_thread(self.upkeep.allow_writing)
+        if self._restarts.any:
+            await asyncio.to_thread(self.upkeep.clear_scratch)
         record = self.record
         for hook in self.start_hooks:
             record = record.with_client_arguments(hook.client_arguments())
@@ -333,7 +345,7 @@ class Node:
         if self._group is not None:
             self.status.processes = self._group.pids
             self.status.pid = self._group.pids.get(self._client)
-            self._state.on_outages(self._group.outages)
+            self._state.on_outages([(spec, self._explain_disk_problem(text)) for spec, text in self._group.outages])
             for notify in self.processes_changed:
                 notify()
             self._set_state(self.status.state, self.status.error)
@@ -347,10 +359,10 @@ class Node:
 
     def _explain_disk_problem(self, reason: str) -> str:
         record = self.record if self.has_record else None
-        chain = None
-        if record and not chain_reset_problem(self.directory, record, had_chain=True):
-            chain = record.engine_profile.chain
-        return explain_disk_problem(reason, self.directory, free=_free_bytes(self.directory), chain=chain)
+        can_sync = record is not None and not chain_reset_problem(self.directory, record, had_chain=True)
+        free = _free_bytes(self.directory)
+        reason = explain_disk_problem(reason, self.directory, self.upkeep.storage, free=free, can_sync=can_sync)
+        return for_node(reason, label_of(self.status))
 
     def _set_trouble(self, text: str | None) -> None:
         self.status.trouble = text
@@ -430,37 +442,3 @@ class DesiredState:
             for task in either:
                 task.cancel()
         return event.is_set()
-
-
-# Disk problems: adds the disk as the cause, and a remedy, to the reason for which a node exited.
-
-
-MIN_FREE_SPACE = 64 * 1024
-"""Bytes of free disk space below which a node cannot work."""
-
-_ROOM = re.compile(
-    r"no space left on device|disk quota exceeded|no space left on the disk|low disk space|file too large",
-    re.IGNORECASE,
-)
-_DAMAGE = re.compile(
-    r"on-disk corruption|malformed manifest|manifest corrupted|leveldb/table: corruption|corrupted or incomplete"
-    r"|could not open manifest file|unknown to the objstorage provider|database entry point either missing"
-    r"|gap between state|gap in the chain between ancients|ancient chain segments already extracted",
-    re.IGNORECASE,
-)
-"""Messages of Pebble, LevelDB and the clients about corrupted or missing files."""
-_EXPLAINED = "database is damaged"
-"""Words in a reason for which the engine has given the remedy."""
-
-
-def explain_disk_problem(reason: str, directory: Path, *, free: int, chain: Path | None) -> str:
-    """Adds a disk problem and its remedy to the reason for which a node exited. `free` is in bytes. `chain` is the
-    chain directory if the node can sync the chain again from its peers."""
-    if _ROOM.search(reason) or free < MIN_FREE_SPACE:
-        return f"{directory}: no space left on the disk: {reason} (free some space and run `quorumkit up` again)"
-    if _DAMAGE.search(reason) and _EXPLAINED not in reason:
-        remedy = "restore it from a backup, or replace the node: quorumkit node replace"
-        if chain is not None:
-            remedy = f"stop the node, move {chain} away and start the node: it then syncs the chain from its peers"
-        return f"{directory}: files on the disk are corrupted: {reason} ({remedy})"
-    return reason

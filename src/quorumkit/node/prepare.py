@@ -7,6 +7,7 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -30,10 +31,13 @@ from quorumkit.model.genesis_state import (
 )
 from quorumkit.model.node_keys import check_identity
 from quorumkit.model.node_record import ClientBuild, NodeRecord
+from quorumkit.model.stores import ANY_NODE, repair_command
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line
 from quorumkit.node.process import Process
 from quorumkit.util.files import private_directory, sha256_of, write_atomic
 from quorumkit.util.reporting import one_line
+
+_FETCH_AGAIN = repair_command(ANY_NODE, "chain")
 
 _COMMAND_TIMEOUT = 5.0
 """Grace period, in seconds, for a setup command when the node should stop. The next start repeats the command."""
@@ -103,7 +107,7 @@ class Preparation:
             if (failure := await self._run_to_end(command)) and not self._is_stopped:
                 raise NodeError(
                     f"the chain cannot be prepared: {failure}",
-                    hint=f"if other nodes have it, move {self._engine.chain} away",
+                    hint=f"if other nodes have it, {_FETCH_AGAIN}",
                 )
         if self._is_stopped:
             return None
@@ -320,6 +324,8 @@ def must_create_chain(directory: Path, engine: Engine, record: NodeRecord, genes
         created_from = (directory / GENESIS_MARKER).read_text(encoding="ascii", errors="replace").strip()
     except FileNotFoundError:
         created_from = None
+    if not re.fullmatch("[0-9a-f]{64}", created_from or "") and engine.has_chain(directory):
+        created_from = None  # the marker is damaged; the client compares the genesis with its chain too
     if created_from not in (None, genesis.digest):
         raise GenesisMismatchError(
             f"{genesis.path}: not the genesis from which the chain of {record.name} was created",
@@ -328,7 +334,7 @@ def must_create_chain(directory: Path, engine: Engine, record: NodeRecord, genes
     if created_from is not None and (damage := engine.chain_damage(directory)):
         raise CorruptFileError(
             f"{directory}: {damage}",
-            hint="restore the chain from a backup; or move it away, and the node syncs it again from its peers",
+            hint=f"{_FETCH_AGAIN}, or restore a backup",
         )
     check_state_scheme(engine, record.engine.state, [directory])
     if engine.has_chain(directory):
@@ -367,5 +373,5 @@ async def check_first_block(rpc: Rpc, genesis: Genesis, name: str, chain: Path) 
         raise GenesisMismatchError(
             f"{name}: its client has another chain: block 0 is {one_line(actual, max_length=66)}, but {genesis.path} "
             f"gives {genesis.block_hash}",
-            hint=f"move its chain ({chain}) away: the next start creates it again from the network's genesis",
+            hint=f"{_FETCH_AGAIN}, which creates {chain} again from the network's genesis",
         )

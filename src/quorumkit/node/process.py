@@ -80,8 +80,8 @@ class Process:
 
     @property
     def outage(self) -> str | None:
-        """What is wrong with a process that was ready and restarts on its own, as the end of a sentence."""
-        if not self.spec.restarts_alone or not self.ready.is_set():
+        """What is wrong with a process that was ready, while its group runs, as the end of a sentence."""
+        if not self.ready.is_set() or not (self.spec.restarts_alone or self._is_late):
             return None
         if self._recent_crashes >= ALONE_MAX_CRASHES:
             return f"keeps exiting ({self._restart_reason})"

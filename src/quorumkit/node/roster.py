@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 
@@ -12,7 +13,7 @@ from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.problems import ProblemList
-from quorumkit.model.roster import Attendance, ChainReading, Roster, derive_roster
+from quorumkit.model.roster import Attendance, ChainReading, Roster, Silence, derive_roster
 
 
 class LiveRoster:
@@ -28,6 +29,7 @@ class LiveRoster:
         self._chain = ChainReading()
         self._connected: Collection[str] | None = None
         self._outdated: Collection[str] = set()
+        self._silence = Silence()
         self.current = Roster()
         self.block = 0
         """The block at which the seats were last read."""
@@ -75,6 +77,13 @@ class LiveRoster:
             self._connected = names
             self._derive()
 
+    def see_height(self, missing: Iterable[str]) -> None:
+        """Takes the validators that have not signed a new height."""
+        before, present = self._silence.names, {self._status.name, *(self._connected or ())}
+        self._silence.see_height(present.intersection(missing), seats=len(self.current.seats), now=time.monotonic())
+        if self._silence.names != before:
+            self._derive()
+
     def _derive(self) -> None:
         record, status = self._record, self._status
         members = _in_record(record) if record and self._exchanged is None else self._exchanged or ()
@@ -87,7 +96,8 @@ class LiveRoster:
         if record is None:
             return
         unconnected = {peer.name for peer in record.peers}.difference(self._connected or ())
-        attendance = Attendance(roster, unconnected, self._outdated)
+        self._silence.excuse(unconnected if self._connected is not None else {record.name, *unconnected})
+        attendance = Attendance(roster, unconnected, self._outdated, self._silence.names)
         self.lacks_quorum = any(self._chain.seats.values()) and not attendance.has_quorum
         status.expelled = sorted(roster.expelled)
         is_known = self._connected is not None and bool(roster.seats)

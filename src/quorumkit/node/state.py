@@ -17,6 +17,7 @@ from quorumkit.model.health import PROCESS_DOWN, label_of
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, IDLE_PERIOD, PRIVATE_SYNCING, NodeStatus, State
 from quorumkit.model.problems import Problem, ProblemList
+from quorumkit.model.roster import UNSIGNED
 from quorumkit.model.rules import EXPELLED
 from quorumkit.node.prepare import Genesis, check_first_block
 from quorumkit.node.roster import LiveRoster
@@ -60,6 +61,7 @@ class RunningState:
         self._highest = -1
         self._account_open = False
         self._is_port_down = False
+        self._hanging: str | None = None
         self._was_ready = False
         self._is_stalled = False
         self._is_held = False
@@ -78,7 +80,7 @@ class RunningState:
 
     def forget(self) -> None:
         """Notes that the client has ended."""
-        self._record = self._consensus = self._first_block = None
+        self._record = self._consensus = self._first_block = self._hanging = None
         self._highest = -1
         self._account_open = self._was_ready = self._is_stalled = self._is_silent = self._is_port_down = False
         if self._stall_timer is not None:
@@ -116,6 +118,8 @@ class RunningState:
         is_new_text = (isinstance(value, str) or value is None) and self._status.figures.get(name) != value
         is_new_period = name == IDLE_PERIOD and value != self._status.idle_period
         self._status.figures[name] = value
+        if name == UNSIGNED and self._consensus is not None and not self._consensus.fetches:
+            self._roster.see_height(node for node, heights in value.items() if heights)
         if is_new_period and self._status.block is not None:  # the block with the vote may have been reported first
             self._restart_stall_timer(self._record)
         if is_new_text and name == PRIVATE_SYNCING:
@@ -164,10 +168,18 @@ class RunningState:
         """Notes the processes that are down while the client runs; see `Process.outage`."""
         name = label_of(self._status)
         remedy = f"see `quorumkit logs {name}`; if it lasts, run `quorumkit node restart {name}`"
-        problems = [Problem(PROCESS_DOWN, f"its {spec.words} {outage}", remedy) for spec, outage in outages]
+        problems = [
+            Problem(PROCESS_DOWN, f"its {spec.words} {outage}", remedy)
+            for spec, outage in outages
+            if spec.restarts_alone
+        ]
         self.on_problems("processes", problems)
-        was_down, self._is_port_down = self._is_port_down, any(spec.serves_json_rpc for spec, _ in outages)
-        if was_down != self._is_port_down and self._status.started:
+        before = self._is_port_down, self._hanging
+        self._is_port_down = any(spec.serves_json_rpc for spec, _ in outages)
+        self._hanging = next(
+            (f"its {spec.words} {outage}" for spec, outage in outages if not spec.restarts_alone), None
+        )
+        if before != (self._is_port_down, self._hanging) and self._status.started:
             self._update_state()
 
     def on_consensus_status(self, consensus: ConsensusStatus) -> None:
@@ -248,6 +260,7 @@ class RunningState:
         on_demand = self._record.consensus.blocks_on_demand
         in_sync = consensus is not None and status.block is not None and not alone if on_demand else advanced
         problem = "its client does not answer" if self._is_silent else consensus.trouble if consensus else None
+        problem = self._hanging or problem
         is_joining = consensus is not None and consensus.fetches and not self._was_ready
         if advanced and not self._was_ready and self._roster.lacks_quorum:
             # After a crash, a validator finishes its last block alone. That does not show that blocks continue.

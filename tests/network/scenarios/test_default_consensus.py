@@ -78,10 +78,8 @@ def test_node_with_a_failed_disk_gives_a_hint(network: RunningNetwork) -> None:
     wait_for_blocks(network, 1, 4)
 
     network.on_node("fault corrupt", "node4", "--yes")
-    wait_for_error(network, "node4", "move data/geth/chaindata away")
-    network.on_node("node stop", "node4")
-    shutil.rmtree(network.node(4) / "data/geth/chaindata")
-    network.on_node("node start", "node4")
+    wait_for_error(network, "node4", "quorumkit node repair node4 chain")
+    network.on_node("node repair node4 chain")
     wait_for_blocks(network, 1, 4)
     assert network.reported()["node4"]["faults"] == {}
     network.assert_invariants()

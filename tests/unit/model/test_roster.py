@@ -16,7 +16,7 @@ from quorumkit.model.members import Member
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.problems import ProblemList
-from quorumkit.model.roster import Attendance, ChainReading, derive_roster
+from quorumkit.model.roster import Attendance, ChainReading, Silence, derive_roster
 from quorumkit.node.roster import LiveRoster
 from support.samples import planned, spec_of
 
@@ -39,6 +39,8 @@ ALL = ChainReading(seats(1, 2, 3, 4))
     ("members", "chain", "seen", "expected"),
     [
         (MEMBERS, ALL, {}, []),
+        (MEMBERS, ALL, {"silent": ["node1"]}, ["it has signed none"]),
+        (MEMBERS, ALL, {"silent": ["node2"]}, ["the validator insurer is connected, but has signed none"]),
         (MEMBERS, ALL, {"unconnected": ["node2"]}, ["the validator insurer is not connected"]),
         (MEMBERS, ALL, {"outdated": ["node3"]}, ["the validator port runs with keys that it has replaced"]),
         (MEMBERS, ChainReading(seats(1, 2, 3)), {"unconnected": ["node4"]}, ["customs is not connected"]),
@@ -96,3 +98,15 @@ def test_decision_waits_until_it_has_a_vote_or_is_declined() -> None:
     assert waits_for("insurer", motions, ["gas-limit-5", "add-admin-port"])
     assert not waits_for("insurer", motions, ["add-port"])
     assert waits_for("insurer", motions | {("add-", "customs"): {"bank"}}, ["add-port"])
+
+
+@pytest.mark.parametrize(("seconds", "heights"), [(60, 12), (0.5, 41)])
+def test_validator_is_silent_after_three_turns_and_some_time_until_it_signs(seconds, heights):
+    silence = Silence()
+    for height in range(heights):
+        assert not silence.names
+        slowest = ["node3"] if height % 4 else []  # its votes come too late, but it proposes
+        silence.see_height(["node2", *slowest], seats=4, now=height * seconds)
+    assert silence.names == {"node2"}
+    silence.see_height([], seats=4, now=heights * seconds)
+    assert not silence.names

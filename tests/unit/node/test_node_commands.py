@@ -16,15 +16,18 @@ import pytest
 from quorumkit.engines.base import Binary, ConsensusStatus
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import LogReadinessProbe, ProcessSpec, client_of
+from quorumkit.engines.storage import DATABASE_DAMAGE
 from quorumkit.errors import NodeError
 from quorumkit.model import node_status
 from quorumkit.model.engine import engine_profile
+from quorumkit.model.stores import DataStore, Storage
 from quorumkit.node import process
 from quorumkit.node.admission import ADMISSION, Admission
 from quorumkit.node.log import StandardOutput
-from quorumkit.node.node import Node, explain_disk_problem
+from quorumkit.node.node import Node
 from quorumkit.node.prepare import Genesis, Prepared
 from quorumkit.node.process import RepeatedLineFilter
+from quorumkit.node.upkeep import explain_disk_problem
 from support import fake_engine
 from support.fake_engine.driver import FakeMembers
 from support.running_node import run_node
@@ -281,16 +284,17 @@ def test_repeated_lines_are_logged_once_and_counted() -> None:
     ],
 )
 def test_full_disk_is_named(reason: str, free: int, expected: bool) -> None:
-    text = explain_disk_problem(reason, Path("/bank/node1"), free=free, chain=None)
+    text = explain_disk_problem(reason, Path("/bank/node1"), Storage(), free=free, can_sync=False)
     assert text.startswith("/bank/node1: no space left on the disk: ") is expected
     assert reason in text
 
 
 def test_damaged_database_is_named_with_a_remedy() -> None:
     reason = 'could not open database: pebble: malformed manifest file "MANIFEST-000046"'
-    text = explain_disk_problem(reason, Path("/bank/node1"), free=2**30, chain=Path("data/geth/chaindata"))
-    assert text.startswith(f"/bank/node1: files on the disk are corrupted: {reason} (stop the node, move data/geth/")
-    assert "node replace" in explain_disk_problem(reason, Path("/bank/node1"), free=2**30, chain=None)
+    storage = Storage((DataStore("chain", (), DATABASE_DAMAGE),))
+    text = explain_disk_problem(reason, Path("/bank/node1"), storage, free=2**30, can_sync=True)
+    assert text.startswith(f"/bank/node1: files on the disk are corrupted: {reason} (run `quorumkit node repair ")
+    assert "node replace" in explain_disk_problem(reason, Path("/bank/node1"), storage, free=2**30, can_sync=False)
 
 
 def test_client_that_exits_on_a_full_disk_says_so() -> None:

@@ -151,6 +151,11 @@ class ConsensusKeys:
         return True
 
 
+def sign_as_peer(directory: Path, message: bytes) -> str:
+    """Returns a signature in hex by the key `PEER`. Raises CorruptFileError."""
+    return _signing_key(directory / NODE_KEY).sign(message).signature.hex()
+
+
 def _private(seed: bytes, public: bytes) -> dict[str, str]:
     return {"type": "tendermint/PrivKeyEd25519", "value": base64.b64encode(seed + public).decode()}
 
@@ -309,12 +314,12 @@ def light_urls(record: NodeRecord) -> list[str]:
     return [f"http://{endpoint}" for peer in record.peers if (endpoint := endpoint_of(peer, LIGHT_PORT)) is not None]
 
 
-def validator_keys_by_url(record: NodeRecord) -> dict[str, str]:
-    """Returns the validator keys (in hex) of the peers in `light_urls`, by URL."""
+def keys_by_url(record: NodeRecord, name: str) -> dict[str, str]:
+    """Returns the keys with that name (in hex) of the peers in `light_urls`, by URL."""
     return {
-        f"http://{endpoint}": peer.further_keys[VALIDATOR]
+        f"http://{endpoint}": peer.further_keys[name]
         for peer in record.peers
-        if VALIDATOR in peer.further_keys and (endpoint := endpoint_of(peer, LIGHT_PORT)) is not None
+        if name in peer.further_keys and (endpoint := endpoint_of(peer, LIGHT_PORT)) is not None
     }
 
 

@@ -25,6 +25,7 @@ from quorumkit.engines.bft.monitor import BftMonitor
 from quorumkit.engines.bft.recovery import recovery_plans
 from quorumkit.engines.bft.recovery.halts import resume_voting
 from quorumkit.engines.bft.state import BftState
+from quorumkit.engines.bft.storage import check_repair, storage
 from quorumkit.ethereum.rpc import Client, IpcRpc, Rpc
 from quorumkit.model.rules import ForkSupport, RulesState
 
@@ -77,6 +78,8 @@ class BftDriver:
     async def resume_voting(self, directory: Path, record: NodeRecord, *, force: bool, dry_run: bool) -> int | None:
         return await resume_voting(directory, record, force=force, dry_run=dry_run)
 
+    storage = staticmethod(storage)
+    check_repair = staticmethod(check_repair)
     compare_chains = staticmethod(compare_chains)
     plan_recovery = staticmethod(recovery_plans.plan)
     sign_recovery = staticmethod(recovery_plans.sign)

@@ -379,9 +379,6 @@ _PANIC = re.compile(
 )
 """Does not match other errors in the log, as CometBFT continues after them."""
 
-_DAMAGED_STORE = re.compile(r"corrupt|(Store|State)BlockHeight \(\d+\) >|could not find (validator set|block)")
-"""Errors of a damaged LevelDB, and of databases that do not fit together (consensus/replay.go)."""
-
 
 def node_processes(
     binary: Binary, record: NodeRecord, geth_flags: Sequence[str], json_rpc_server: ProcessSpec
@@ -455,10 +452,4 @@ def _home_flags(directory: Path) -> list[str]:
 
 def _exit_reason(line: str) -> str | None:
     match = _PANIC.search(line)
-    reason = next((text.replace('\\"', '"') for text in match.groupdict().values() if text), None) if match else None
-    if reason is None or not _DAMAGED_STORE.search(reason):
-        return reason
-    return (
-        f"its database is damaged: {reason} (stop the node, move everything in {_STORE} away except {SIGNED.name}, and"
-        " start the node: it then fetches the blocks from other nodes; without other nodes, restore a backup)"
-    )
+    return next((text.replace('\\"', '"') for text in match.groupdict().values() if text), None) if match else None

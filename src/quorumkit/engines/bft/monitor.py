@@ -15,6 +15,7 @@ from quorumkit.engines.base import (
     ClientEvents,
 )
 from quorumkit.engines.bft.bridge.engine_api import Geth
+from quorumkit.engines.bft.bridge.signatures import double_vote_problems
 from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import RPC_SOCKET, peer_names_of
@@ -157,6 +158,9 @@ class BftMonitor:
                 reading = await reader.latest()
                 if reading.block_hash == self._report.head:  # the node takes them for the seats at its head
                     self._report.on_seats(reading.seats)
+                self._report.on_problems(
+                    "votes cast twice", double_vote_problems(self._directory, self._record, reading.seats)
+                )
             if head == self._report.head:
                 await self._report.wait_for_head(_POOL_POLL)
             await asyncio.sleep(_SEATS_PAUSE)

@@ -73,8 +73,14 @@ SPEC_FIELD_OF_FLAG = {
 _JWT_SECRET = Path("data/geth/jwtsecret")
 _WHOLE_JWT_SECRET = rb"\s*(0x)?[0-9a-fA-F]{64}\s*"
 
-EXCLUDED = (Path("data/geth/LOCK"), Path("data/geth/nodes"), _JWT_SECRET)
-"""Files to leave out of a node's copy: the client's lock, its known peers, and the secret of its Engine API."""
+EXCLUDED = (
+    Path("data/geth/LOCK"),
+    Path("data/geth/nodes"),
+    _JWT_SECRET,
+    *(Path(top, "damaged") for top in ("data", "cometbft")),
+)
+"""Files to leave out of a node's copy: the client's lock, its known peers, the secret of its Engine API, and the
+stores that a repair has set aside."""
 
 MAX_HANDSHAKES = 1000
 """Limit for concurrent handshakes of peers. A peer's identity is known only after the handshake: with the clients'

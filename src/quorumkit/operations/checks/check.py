@@ -111,7 +111,7 @@ class Checker:
         self._noted = self._read()
         self._clocks: Violation | None = None
         self._clocks_at = float("-inf")
-        self._ports_at = float("-inf")
+        self._ports_at = self._probed_at = float("-inf")
         self._untried: str | None = None
         self._private_is_checked = False
 
@@ -146,7 +146,7 @@ class Checker:
             NotRunningError: the network does not run.
         """
         await self._network.require_running()
-        untried = await self._try_ports()
+        untried, _ = await asyncio.gather(self._try_ports(), self._probe())
         checked = Checked(nodes=dict.fromkeys(self._network.own), transactions=self._found)
         async with self._network.connections() as found:
             connections = found.answers
@@ -210,6 +210,12 @@ class Checker:
                 self._note(finals, finals[highest], await hash_at(highest, finals[highest]) or "")
         except RpcError as error:
             checked.breaches.append(Violation("blocks", f"not compared: {error.message}"))
+
+    async def _probe(self) -> None:
+        """Has the nodes probe their stores now. A node that does not answer is reported for that."""
+        if time.monotonic() - self._probed_at > _PORTS_INTERVAL:
+            self._probed_at = time.monotonic()
+            await self._network.each(lambda name: self._network.call(name, "node_probe", name))
 
     async def _try_ports(self) -> str | None:
         """See `connect_back`. Runs rarely, as the node itself follows a port that was closed."""

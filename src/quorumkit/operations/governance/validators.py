@@ -71,6 +71,8 @@ class ValidatorOverview:
     """States of other operators' nodes, if they were asked."""
     signing: frozenset[str] = frozenset()
     """Addresses of the other operators' validators that sign now, if they were asked."""
+    silent: frozenset[str] = frozenset()
+    """Own nodes that report their own seat as absent."""
     outdated: frozenset[str] = frozenset()
     """This operator's nodes whose seat has another key than they sign with."""
     former: Mapping[str, str] = field(default_factory=dict)
@@ -104,7 +106,7 @@ class ValidatorOverview:
         """Whether a validator signs now, or a candidate would."""
         name = self.names.get(address, "")
         if name in self.states:
-            return self.states[name] == "running" and name not in self.outdated
+            return self.states[name] == "running" and name not in self.outdated | self.silent
         if address in self.chain.addresses:
             return address in self.signing
         return self.peer_states.get(name) == "running"
@@ -422,6 +424,7 @@ def overview_from(
         names=names,
         states={status.name: status.state for status in statuses},
         outdated=frozenset(name for name, key in own_keys.items() if key and keys.get(name, key) != key),
+        silent=frozenset(each.name for each in statuses if each.account.lower() in (each.absent_validators or ())),
     )
 
 

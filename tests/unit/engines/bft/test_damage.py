@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from quorumkit.engines.bft.engine import ENGINE, _exit_reason
+from quorumkit.engines.bft.storage import storage
 from quorumkit.engines.geth_common.log_messages import exit_reason
 from quorumkit.engines.node_files import check_state_scheme
 from quorumkit.errors import GenesisMismatchError
-from quorumkit.node.node import explain_disk_problem
+from quorumkit.node.upkeep import explain_disk_problem
 
 
 @pytest.fixture
@@ -43,7 +45,9 @@ def test_missing_state_history_is_not_taken_for_an_archive(node):
 
 
 def explained(reason):
-    return explain_disk_problem(reason, Path("/bank/node1"), free=2**30, chain=ENGINE.chain)
+    return explain_disk_problem(
+        reason, Path("/bank/node1"), storage(SimpleNamespace(tm=True)), free=2**30, can_sync=True
+    )
 
 
 @pytest.mark.parametrize(
@@ -56,7 +60,7 @@ def explained(reason):
     ],
 )
 def test_missing_files_of_geth_lead_to_its_database(line):
-    assert "move data/geth/chaindata away" in explained(exit_reason(line))
+    assert "node repair NODE chain" in explained(exit_reason(line))
 
 
 @pytest.mark.parametrize(
@@ -68,6 +72,6 @@ def test_missing_files_of_geth_lead_to_its_database(line):
     ],
 )
 def test_damaged_files_of_cometbft_lead_to_its_database(line):
-    text = explained(_exit_reason(line))
-    assert "move everything in cometbft/data away except priv_validator_state.json" in text
+    text = explained(f"its CometBFT: {_exit_reason(line)}")
+    assert "node repair NODE consensus" in text
     assert "chaindata" not in text

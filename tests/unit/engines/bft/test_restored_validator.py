@@ -8,14 +8,26 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
+from nacl.signing import SigningKey
 
 from quorumkit.engines.base import CHAIN_LOST
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, LAST_HEIGHT, SIGNED, VALIDATOR, signing_state
+from quorumkit.engines.bft.cometbft_files import (
+    COMMITTED_FILE,
+    LAST_HEIGHT,
+    PEER,
+    SIGNED,
+    VALIDATOR,
+    node_id,
+    signing_state,
+)
 from quorumkit.engines.bft.cometbft_files import GENESIS as GENESIS_FILE
 from quorumkit.engines.bft.joining.sync import find_blocks
 from quorumkit.engines.bft.light.light_client import Ask, LightBlock, parse
+from quorumkit.engines.bft.light.status_proof import status_message
+from quorumkit.engines.bft.recovery import signing_height
 from quorumkit.engines.bft.recovery.signing_height import (
     find_last_signed_height,
     last_height_signed,
@@ -67,16 +79,31 @@ def record(tmp_path: Path) -> NodeRecord:
     return record_of(made, made.nodes[0])
 
 
+def peer_key(ordinal):
+    return SigningKey(bytes([ordinal]) * 32)
+
+
+def public_key(ordinal):
+    return bytes(peer_key(ordinal).verify_key).hex()
+
+
+def signed(ordinal, status, nonce):
+    return status | {"signature": peer_key(ordinal).sign(status_message(status, nonce)).signature.hex()}
+
+
 def planned_with_keys(network: Network) -> Network:
     identities = [
-        replace(node.identity, further_keys={**node.identity.further_keys, VALIDATOR: key.hex()})
+        replace(
+            node.identity,
+            further_keys={**node.identity.further_keys, VALIDATOR: key.hex(), PEER: public_key(node.ordinal)},
+        )
         for node, key in zip(network.nodes, KEYS, strict=True)
     ]
     ports = [replace(endpoints_number(n), ports={"bft": 24000 + n, "light": 21000 + n}) for n in range(1, 5)]
     return plan(network.spec, identities, ports)
 
 
-def members(able: set[int]) -> Ask:
+def members(able: set[int], sign=signed) -> Ask:
     """Serves the recorded chain up to height 9, on the ports in `able`."""
 
     async def ask(url: str, method: str, params: Mapping[str, Any]) -> Any:
@@ -84,7 +111,8 @@ def members(able: set[int]) -> Ask:
             raise RpcError("nobody")
         if method == "status":
             sync = {"latest_block_height": "9", "earliest_block_height": "1"}
-            return {"node_info": {"network": GENESIS["chain_id"]}, "sync_info": sync}
+            status = {"node_info": {"network": GENESIS["chain_id"]}, "sync_info": sync}
+            return sign(int(url[-1]), status, params.get("nonce"))
         return recorded(int(params["height"]))[method == "validators"]
 
     return ask
@@ -105,6 +133,29 @@ async def test_proven_height_is_recorded(lost: bool, tmp_path: Path, record: Nod
     assert json.loads((tmp_path / SIGNED).read_text()) == {"height": "11", "round": (1 << 31) - 1, "step": 3}
     assert oct((tmp_path / SIGNED).stat().st_mode & 0o777) == "0o600"
     assert await learn(tmp_path, record, set()) == []  # from now on it asks no peer
+
+
+FORGED = {
+    "unsigned": lambda ordinal, status, nonce: status,
+    "replayed": lambda ordinal, status, nonce: signed(ordinal, status, "1"),
+    "all by one member": lambda ordinal, status, nonce: signed(2, status, nonce),
+    "changed": lambda ordinal, status, nonce: signed(ordinal, status | {"sync_info": {}}, nonce) | status,
+}
+
+
+@pytest.mark.parametrize("forgery", FORGED)
+async def test_height_that_its_member_has_not_signed_does_not_count(tmp_path, record, forgery):
+    assert not await find_last_signed_height(tmp_path, record, print, members({21002, 21003}, FORGED[forgery]))
+    assert (tmp_path / SIGNED).read_bytes() == signing_state(LAST_HEIGHT)
+
+
+@pytest.mark.parametrize(("heard", "counts"), [(10, True), (11, False), (0, False)])
+async def test_earlier_release_counts_if_cometbft_has_heard_no_later_height(
+    tmp_path, record, monkeypatch, heard, counts
+):
+    heights = {node_id(public_key(ordinal)): heard for ordinal in (2, 3)}
+    monkeypatch.setattr(signing_height, "heights_heard", AsyncMock(return_value=heights))
+    assert await find_last_signed_height(tmp_path, record, print, members({21002, 21003}, FORGED["unsigned"])) == counts
 
 
 async def test_validator_waits_while_too_few_answer(tmp_path: Path, record: NodeRecord) -> None:

@@ -142,6 +142,7 @@ class Application:
         log: LogFunction,
         on_metrics: Callable[[BridgeMetrics], None] = lambda metrics: None,
         on_commit: Callable[[Payload | None], None] = lambda payload: None,
+        on_decided: Callable[[RequestFinalizeBlock], None] = lambda request: None,
         accept_entry: Callable[[bytes], bool] = lambda data: False,
         request_transactions: Callable[[], Awaitable[None]] | None = None,
         has_signed: Callable[[bytes], bool] = lambda block: False,
@@ -163,6 +164,7 @@ class Application:
         self._log = log
         self._on_metrics = on_metrics
         self._on_commit = on_commit
+        self._on_decided = on_decided
         self._accept_entry = accept_entry
         self._request_transactions = request_transactions
         self._last_block_was_busy = False
@@ -392,6 +394,7 @@ class Application:
                 f"the validators decided an invalid block at height {request.height}: {error}"
             ) from None
         self._note_decided(payload, now)
+        self._on_decided(request)
         self._decided = _Decided(request.height, payload)
         if payload is None:
             return ResponseFinalizeBlock(app_hash=_hash_bytes(self._execution.head.hash))

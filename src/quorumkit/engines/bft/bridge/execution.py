@@ -48,6 +48,7 @@ from quorumkit.engines.bft.cometbft_files import CommittedFile
 from quorumkit.engines.bft.validators.validator_contract import may_have_updates, updates_filter, validator_updates
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting
+from quorumkit.model.stores import ANY_NODE, repair_command
 from quorumkit.util.reporting import LogFunction
 
 T = TypeVar("T")
@@ -280,7 +281,7 @@ class Execution:
             raise ExecutionError(
                 f"the others decided another block {payload.number} than this node has: they restarted the chain,"
                 " or this node started from a wrong copy",
-                hint="stop them and restore a backup; or, to discard this chain, move data/geth/chaindata away",
+                hint=f"stop them and restore a backup; or, to discard this chain, {repair_command(ANY_NODE, 'chain')}",
             )
         self._prepare_geth(payload.timestamp, is_amsterdam=payload.is_amsterdam)
         await self._wait_for_own_block()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Set
+from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -22,6 +22,7 @@ from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import follow_senders
 from quorumkit.engines.bft.bridge.proposal import decode_proposal
 from quorumkit.engines.bft.bridge.recovery import CometBlockStore, discard_unexecuted_blocks, fetch_before_recovery
+from quorumkit.engines.bft.bridge.signatures import Signatures
 from quorumkit.engines.bft.bridge.state_sync import (
     NO_STATE_SYNC,
     STATE_NEEDED,
@@ -89,6 +90,8 @@ class BridgeSettings:
     empty_block_period: int = 0
     """Seconds between blocks without transactions, unless the validators have voted for another time."""
     relay: RelaySettings = field(default_factory=RelaySettings)
+    names: Callable[[], Mapping[str, str]] = dict
+    """Names of the nodes, by validator address."""
 
 
 async def run_bridge(
@@ -183,6 +186,7 @@ async def run_bridge(
                 log=log,
                 on_metrics=on_metrics,
                 on_commit=waiting.decided,
+                on_decided=Signatures(directory, settings.names, publish, log).see,
                 accept_entry=relay.accept,
                 request_transactions=relay.request,
                 has_signed=partial(has_signed, directory),
@@ -248,7 +252,7 @@ async def serve(context: TaskContext) -> None:
     Raises:
         QuorumkitError: the node cannot continue; its processes must be restarted.
     """
-    from quorumkit.engines.bft.cometbft_files import peer_names_of
+    from quorumkit.engines.bft.cometbft_files import names_of, peer_names_of
     from quorumkit.engines.bft.light.light_client import newer_blocks, peer_heights
 
     record = context.record()
@@ -268,6 +272,7 @@ async def serve(context: TaskContext) -> None:
         fee_recipient=record.identity.account,
         pruned=record.engine.state != "archive",
         members=lambda: peer_names_of(context.record()).keys(),
+        names=lambda: names_of(context.record()),
         free_gas=record.free_gas,
         chain_id=record.chain_id,
         newer=newer_blocks(context.directory, record),

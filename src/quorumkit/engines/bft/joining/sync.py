@@ -47,6 +47,7 @@ from quorumkit.engines.bft.cometbft_files import (
     light_urls,
     named_members,
     read_committed,
+    sign_as_peer,
     skips_up_to,
 )
 from quorumkit.engines.bft.fork_time import has_amsterdam, read_fork_time
@@ -407,6 +408,7 @@ async def serve(context: TaskContext) -> None:
     server = LightServer(
         context.directory / RPC_SOCKET,
         skips_up_to=partial(skips_up_to, context.directory),
+        sign=partial(sign_as_peer, context.directory),
         recoveries=partial(shown_recoveries, context.directory),
         marker_accounts=partial(stored_links, context.directory),
         forks=lambda: {AMSTERDAM: read_fork_time(context.directory)} if has_amsterdam(record.engine.version) else {},

@@ -10,6 +10,7 @@ rejected, and CometBFT gets one request at a time, so that consensus has priorit
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import time
 from collections.abc import Callable, Mapping
@@ -22,7 +23,8 @@ from quorumkit.engines.bft.light.light_client import (
     GRANT,
     MAX_RESPONSE_SIZE,
 )
-from quorumkit.errors import PortError, RpcError
+from quorumkit.engines.bft.light.status_proof import MAX_NONCE, SIGNATURE, status_message
+from quorumkit.errors import PortError, QuorumkitError, RpcError
 from quorumkit.model.rules import EMPTY_BLOCK_PERIOD
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.http_server import LimitedServer, RateLimiter, ServerLimits
@@ -42,7 +44,7 @@ _REQUESTS_PER_SECOND = 20.0  # requests
 _INVALID_REQUEST, _NO_SUCH_METHOD, _INVALID_PARAMS, _INTERNAL = -32600, -32601, -32602, -32603  # JSON-RPC 2.0, 5.1
 
 _METHODS: Mapping[str, Mapping[str, int]] = {
-    "status": {},
+    "status": {"nonce": MAX_NONCE},
     "recoveries": {},
     LINKS_METHOD: {},
     "commit": {"height": 1 << 62},
@@ -70,10 +72,12 @@ class LightServer:
         forks: Callable[[], Mapping[str, int | None]] = dict,
         recoveries: Callable[[], Any] = list,
         marker_accounts: Callable[[], Any] = list,
+        sign: Callable[[bytes], str] | None = None,
     ) -> None:
         """`skips_up_to` returns the height up to which the node does not vote, for its status (see `halts`). `forks`
         returns the forks that the node can follow by vote, each with its voted time. `recoveries` and `marker_accounts`
-        answer the methods of those names, which are not CometBFT's."""
+        answer the methods of those names, which are not CometBFT's. `sign` signs a status (see `status_proof`)."""
+        self._sign = sign
         self._own_methods = {"recoveries": recoveries, LINKS_METHOD: marker_accounts}
         self._forks = forks
         self._skips_up_to = skips_up_to
@@ -117,7 +121,12 @@ class LightServer:
                 return web.Response(status=413)
             number, method, params = _parse_request(body)
             own = self._own_methods.get(method)
-            answer = {"result": own() if own else await self._ask(method, params)}
+            nonce = params.pop("nonce", None)
+            result = own() if own else await self._ask(method, params)
+            if nonce and self._sign:
+                with contextlib.suppress(QuorumkitError, OSError):  # the node reports a lost key itself
+                    result[SIGNATURE] = self._sign(status_message(result, nonce))
+            answer = {"result": result}
         except TimeoutError:
             return web.Response(status=408)
         except _Refused as refusal:

@@ -23,17 +23,22 @@ from quorumkit.engines.bft.cometbft_files import (
     RPC_SOCKET,
     SIGNED,
     VALIDATOR,
+    keys_by_url,
     names_of,
     signing_state,
     skips_up_to,
     validator_address,
-    validator_keys_by_url,
 )
 from quorumkit.engines.bft.light.light_client import Ask, Height, ask_by_http, heights_of
+from quorumkit.engines.bft.light.status_proof import StatusProofs, heights_heard
 from quorumkit.engines.bft.recovered_chain import consensus_genesis_of, start_height
 from quorumkit.engines.bft.recovery.recovery_plans import lacks_recovery
+from quorumkit.engines.bft.recovery.signing_height import last_signed
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.rpc import expecting
+from quorumkit.model.roster import WAY_BACK
+from quorumkit.model.stores import repair_command
+from quorumkit.model.unknown_members import forget_unknown_members, unknown_members
 from quorumkit.util.files import SECRET_MODE, write_atomic
 
 if TYPE_CHECKING:
@@ -43,6 +48,8 @@ RESUME_COMMAND = "quorumkit validators resume"
 
 _RESUME_TIMEOUT = 30.0  # seconds for members to answer, and for this node to catch up
 _RETRY_DELAY = 0.5  # seconds
+_MAX_AHEAD = 5
+"""Heights that a fast chain may decide between two readings."""
 
 
 @dataclass(frozen=True)
@@ -55,6 +62,8 @@ class Survey:
     heights: Mapping[str, Height]
     """Includes this node."""
     names: Mapping[str, str]
+    unproven: frozenset[str] = frozenset()
+    """The members in whose place somebody else may have answered."""
 
     @property
     def next_height(self) -> int:
@@ -93,6 +102,11 @@ class Survey:
         """Returns the reason why a second vote at the next height could split the chain; None if none is known."""
         if silent := [each for each in self.powers if each not in self.heights]:
             return f"no answer from {self.named(silent)}, which may have decided height {self.next_height}"
+        if unproven := [each for each in self.powers if each in self.unproven]:
+            return (
+                f"the height of {self.named(unproven)} is neither signed, which an earlier release cannot do, nor"
+                " confirmed by a connection of CometBFT's"
+            )
         own = self.heights[self.own].latest
         if ahead := [each for each, height in self.heights.items() if height.latest > own]:
             return f"it is at height {own}, behind {self.named(ahead)}"
@@ -106,16 +120,17 @@ async def survey(directory: Path, record: NodeRecord, ask: Ask = ask_by_http) ->
         RpcError: the node's CometBFT does not answer.
     """
     comet = CometRpc(directory / RPC_SOCKET)
-    addresses = {url: validator_address(key) for url, key in validator_keys_by_url(record).items()}
+    addresses = {url: validator_address(key) for url, key in keys_by_url(record, VALIDATOR).items()}
     chain_id = consensus_genesis_of(directory)["chain_id"]
-    heights = {addresses[url]: each for url, each in (await heights_of(chain_id, [*addresses], ask)).items()}
+    proofs = StatusProofs(record, ask, await heights_heard(directory))
+    heights = {addresses[url]: each for url, each in (await heights_of(chain_id, [*addresses], proofs.ask)).items()}
     answer = await comet.call("validators", per_page=VALIDATORS_PER_PAGE)
     with expecting("CometBFT: validators"):
         powers = {str(each["address"]): int(each["voting_power"]) for each in answer["validators"]}
     status = await comet.status()
     own = validator_address(record.identity.further_keys[VALIDATOR])
     heights[own] = Height(status.height, status.oldest, skips_up_to(directory))
-    return Survey(own, powers, heights, names_of(record))
+    return Survey(own, powers, heights, names_of(record), frozenset(addresses[url] for url in proofs.unproven))
 
 
 async def voting_pause(directory: Path, record: NodeRecord, height: int) -> VotingPause | None:
@@ -127,7 +142,8 @@ async def voting_pause(directory: Path, record: NodeRecord, height: int) -> Voti
     """
     skipped = skips_up_to(directory)
     if skipped <= max(height, start_height(directory)):
-        return None
+        forget_unknown_members(directory)  # only those count that appear while the node may not vote
+        return await _record_ahead(directory, record, height)
     found = await survey(directory, record)
     if found.is_behind:  # its validators are those of an old block, and say nothing about the next one
         return VotingPause("fetching blocks from other nodes")
@@ -142,6 +158,22 @@ async def voting_pause(directory: Path, record: NodeRecord, height: int) -> Voti
     return VotingPause(f"it votes from height {skipped + 1} on, as it may have voted before")
 
 
+async def _record_ahead(directory: Path, record: NodeRecord, height: int) -> VotingPause | None:
+    """Finds a record of the last vote that the chain has not reached, as one kept from a longer chain. CometBFT signs
+    nothing below it."""
+    signed = last_signed(directory) or 0
+    if signed <= max(height, start_height(directory)) + _MAX_AHEAD:
+        return None
+    found = await survey(directory, record)
+    if found.risk() or found.next_height == 1 or signed <= found.next_height + _MAX_AHEAD:  # it may lack blocks
+        return None
+    remedy = repair_command(record.aliases.get(record.name, record.name), "last-vote")
+    return VotingPause(
+        f"it signs nothing, as {SIGNED} has a vote at height {signed}, which the chain has not reached. If that file"
+        f" is from another chain, {remedy}"
+    )
+
+
 async def resume_voting(directory: Path, record: NodeRecord, *, force: bool, dry_run: bool) -> int | None:
     """Allows a validator that halts the chain to vote after its next start. See `VoteResumer`."""
     deadline = asyncio.get_running_loop().time() + _RESUME_TIMEOUT
@@ -150,6 +182,11 @@ async def resume_voting(directory: Path, record: NodeRecord, *, force: bool, dry
             found = await survey(directory, record)
             if found.own not in found.skipping or not found.is_halted:
                 return None
+            if not force and (unknown := unknown_members(directory)):
+                raise NodeError(
+                    f"{record.name} must not vote again: {listed(unknown)}, which it does not know, has contacted it,"
+                    f" so the chain may have continued without it; {WAY_BACK}"
+                )
             risk = None if force else found.risk() or await _lost_decision(directory, found.next_height)
         except RpcError as error:  # the node restarts
             risk = error.message

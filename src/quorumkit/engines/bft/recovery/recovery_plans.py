@@ -19,9 +19,9 @@ from quorumkit.engines.bft.cometbft_files import (
     SIGNED,
     VALIDATOR,
     CommittedFile,
+    keys_by_url,
     light_urls,
     signing_state,
-    validator_keys_by_url,
 )
 from quorumkit.engines.bft.light.light_client import ask_by_http, heights_of
 from quorumkit.engines.bft.recovered_chain import (
@@ -40,6 +40,7 @@ from quorumkit.errors import NodeError, QuorumkitError, RestartNeededError, Usag
 from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.recovery import MISSED_RECOVERY, Recovery, Seat
+from quorumkit.model.stores import repair_command
 from quorumkit.util.files import SECRET_MODE, write_atomic
 
 if TYPE_CHECKING:
@@ -208,7 +209,7 @@ async def _check_chain(
         if (after["parentHash"], int(after["parentBeaconBlockRoot"], 16)) == (recovery.block_hash, recovery.height):
             return  # the node has the copy of a recovered chain
     if head["hash"] != recovery.block_hash:
-        start_again = f"stop it, move {record.engine_profile.chain} and {SIGNED.parent} away, and start it again"
+        start_again = repair_command(record.name, "chain", "consensus", "last-vote")
         raise NodeError(
             f"{record.name} has block {number}, which the plan leaves out", hint=start_again if is_applied else _AGAIN
         )
@@ -226,7 +227,7 @@ async def _check_chain(
 
 async def _check_silent(lost: Sequence[Seat], chain: str, record: NodeRecord) -> list[int]:
     """Checks that no lost validator answers. Returns the heights of the other nodes that do."""
-    keys, heights = validator_keys_by_url(record), await heights_of(chain, light_urls(record), ask_by_http)
+    keys, heights = keys_by_url(record, VALIDATOR), await heights_of(chain, light_urls(record), ask_by_http)
     answering = {record.identity.further_keys[VALIDATOR], *(keys.get(url) for url in heights)}
     if alive := [seat for seat in lost if seat.key in answering]:
         raise NodeError(

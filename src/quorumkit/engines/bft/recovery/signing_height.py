@@ -14,18 +14,20 @@ import asyncio
 import json
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from quorumkit.engines.bft.cometbft_files import (
     COMMITTED_FILE,
     LAST_HEIGHT,
     SIGNED,
+    VALIDATOR,
     CommittedFile,
+    keys_by_url,
     named_members,
     signing_state,
-    validator_keys_by_url,
 )
 from quorumkit.engines.bft.light.light_client import Ask, LightBlock, ask_by_http, latest_blocks
+from quorumkit.engines.bft.light.status_proof import StatusProofs, heights_heard
 from quorumkit.engines.bft.recovered_chain import consensus_genesis_of
 from quorumkit.errors import NodeError, RestartNeededError
 from quorumkit.util.files import PRIVATE_DIRECTORY_MODE, SECRET_MODE, write_atomic
@@ -87,7 +89,8 @@ async def find_last_signed_height(
     timeout = timeout or (_TIMEOUT_WITH_BLOCKS if has_blocks else _RESTORE_TIMEOUT)
     try:
         async with asyncio.timeout(timeout if record.peers else 0):
-            await _learn_height(directory, lambda: record, log, ask)
+            while (answers := await _learn_height(directory, record, log, ask)) == "too few":  # noqa: ASYNC110
+                await asyncio.sleep(ASK_INTERVAL)
     except TimeoutError:
         problem = f"{reason}, and it may vote only once enough other nodes have reported their height"
         if not has_blocks:
@@ -96,7 +99,10 @@ async def find_last_signed_height(
         log("WARN", problem)
         _write(directory, LAST_HEIGHT)
         return False
-    return True
+    if answers == "unproven":
+        log("WARN", "nodes of an earlier release do not sign their height, so it votes once CometBFT has confirmed it")
+        _write(directory, LAST_HEIGHT)
+    return answers == "enough"
 
 
 async def restart_when_height_is_known(
@@ -108,23 +114,27 @@ async def restart_when_height_is_known(
     Raises:
         RestartNeededError: the height is known. CometBFT reads its record only when it starts.
     """
-    await _learn_height(directory, record, log, ask)
+    while await _learn_height(directory, record(), log, ask) != "enough":  # noqa: ASYNC110
+        await asyncio.sleep(ASK_INTERVAL)
     raise RestartNeededError("enough other nodes have reported their height")
 
 
-async def _learn_height(directory: Path, present: Callable[[], NodeRecord], log: LogFunction, ask: Ask) -> None:
-    """Asks the other nodes until enough have answered, and writes the record."""
-    genesis = consensus_genesis_of(directory)
-    while True:
-        record = present()
-        keys = {url: bytes.fromhex(key) for url, key in validator_keys_by_url(record).items()}
-        shown = await latest_blocks(genesis, [*keys], ask, named=named_members(record))
-        height = last_height_signed({keys[url]: block for url, block in shown.items()}, keys.values())
-        if height is not None:
-            break
-        await asyncio.sleep(ASK_INTERVAL)
+async def _learn_height(
+    directory: Path, record: NodeRecord, log: LogFunction, ask: Ask
+) -> Literal["enough", "unproven", "too few"]:
+    """Asks the other nodes once, and writes the record if enough of them have proven their answers."""
+    keys = {url: bytes.fromhex(key) for url, key in keys_by_url(record, VALIDATOR).items()}
+    proofs = StatusProofs(record, ask, await heights_heard(directory))
+    shown = await latest_blocks(consensus_genesis_of(directory), [*keys], proofs.ask, named=named_members(record))
+    height = last_height_signed({keys[url]: block for url, block in shown.items()}, keys.values())
+    if height is None:
+        return "too few"
+    newest = max(shown.values(), key=lambda block: block.height)
+    if last_height_signed({keys[url]: newest for url in shown.keys() - proofs.unproven}, keys.values()) is None:
+        return "unproven"
     _write(directory, height)
     log("INFO", f"the node votes from height {height + 1} on")
+    return "enough"
 
 
 def _write(directory: Path, height: int) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -10,6 +12,8 @@ from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT, SIGNED, signing_st
 from quorumkit.engines.bft.light.light_client import Height
 from quorumkit.engines.bft.recovery import halts
 from quorumkit.engines.bft.recovery.halts import Survey
+from quorumkit.errors import NodeError
+from quorumkit.model.unknown_members import note_unknown_member
 
 VOTING, SKIPPING = Height(8, 1), Height(8, 1, skips_up_to=10)
 
@@ -65,3 +69,16 @@ async def test_node_that_catches_up_does_not_judge_by_its_old_validators(monkeyp
     assert (await halts.voting_pause(tmp_path, None, own)).halts == is_halted
     halts.lacks_recovery.return_value = True
     assert not (await halts.voting_pause(tmp_path, None, own)).halts
+
+
+def test_unproven_answer_is_a_risk():
+    found = survey(SKIPPING, VOTING)
+    assert "node2 is neither signed" in replace(found, unproven=found.powers.keys() - {found.own}).risk()
+
+
+async def test_node_itself_refuses_to_resume_after_an_unknown_member_has_called(monkeypatch, tmp_path):
+    monkeypatch.setattr(halts, "survey", AsyncMock(return_value=survey(SKIPPING)))
+    note_unknown_member(tmp_path, "node5")
+    with pytest.raises(NodeError, match="node5, which it does not know"):
+        await halts.resume_voting(tmp_path, SimpleNamespace(name="node1"), force=False, dry_run=True)
+    assert await halts.resume_voting(tmp_path, SimpleNamespace(name="node1"), force=True, dry_run=True)

@@ -1,0 +1,130 @@
+"""Runs the probes of each node, so that a node is green only while each of them has recently succeeded."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+
+from quorumkit.duties.probes import Probes
+from quorumkit.duties.repair import repair
+from quorumkit.errors import RpcError, is_unknown_method
+from quorumkit.model.health import label_of
+from quorumkit.model.problems import Problem
+from quorumkit.model.stores import StoreName
+from quorumkit.node.control import Methods
+from quorumkit.node.log import restart_on_error
+from quorumkit.node.node import Node
+from quorumkit.util.tasks import wait_for_event
+
+INTERVAL = 30.0
+"""Seconds between two probes of a duty."""
+_SOON = 1.0
+"""The same while the node starts. Also the time before a second look at a new finding."""
+_UNPROVEN_AFTER = 300.0
+"""Seconds for which a duty's probes may end without a result."""
+_PATIENCE = 20.0
+"""Seconds for which a command waits for the probes, which continue after that."""
+
+
+@dataclass
+class Duty:
+    """One duty of one node."""
+
+    node: Node
+    words: str
+    """Completes "it has not seen that"."""
+    probe: Callable[[bool], Awaitable[Sequence[Problem]]]
+    """Takes whether to be thorough. Raises RpcError if it gets no result."""
+    wake: asyncio.Event = field(default_factory=asyncio.Event)
+    _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _found: Sequence[Problem] = ()
+    _unproven_since: float | None = None
+
+    async def follow(self) -> None:
+        while True:
+            self.wake.clear()
+            await self.look()
+            await wait_for_event(self.wake, _SOON if self.node.is_to_run and not self._applies else INTERVAL)
+
+    async def look(self, *, thorough: bool = False) -> None:
+        async with self._lock:
+            if not self._applies:
+                self._unproven_since = None
+                return
+            began = time.monotonic()
+            try:
+                if (found := await self.probe(thorough)) and found != self._found:
+                    await asyncio.sleep(_SOON)  # the probe may have met a file that was being replaced
+                    found = await self.probe(thorough)
+            except RpcError as error:
+                if not is_unknown_method(error):  # the JSON-RPC server of an earlier release stays until an upgrade
+                    self._note_no_result(error, began)
+                return
+            self._unproven_since = None
+            if self._applies:
+                self.report(found)
+
+    def report(self, found: Sequence[Problem]) -> None:
+        for problem in set(found).difference(self._found):
+            self.node.log("ERROR", f"{label_of(self.node.status)}: {problem}")
+        self._found = found
+        self.node.problems.set(self.words, found)
+
+    @property
+    def _applies(self) -> bool:
+        """In other states the node is not green anyway, and its stores may be incomplete."""
+        status = self.node.status
+        return self.node.is_to_run and status.state in ("running", "stalled") and not status.opening
+
+    def _note_no_result(self, error: RpcError, began: float) -> None:
+        self._unproven_since = self._unproven_since or began
+        if time.monotonic() - self._unproven_since >= _UNPROVEN_AFTER and not self._found:
+            name = label_of(self.node.status)
+            text = f"it has not seen for {_UNPROVEN_AFTER:g} s that {self.words} ({error.message})"
+            self.report([Problem("unproven", text, f"see `quorumkit logs {name}`, and restart the node")])
+
+
+class Duties:
+    """An `Extension` of the node program. It also carries out `quorumkit node repair`."""
+
+    def __init__(self) -> None:
+        self._duties: dict[Node, list[Duty]] = {}
+        self._attached: asyncio.Queue[Duty] = asyncio.Queue()
+        self._looks: set[asyncio.Task[None]] = set()
+
+    def attach(self, node: Node) -> None:
+        probes = Probes(node)
+        self._duties[node] = [
+            Duty(node, "it stores payloads", probes.payloads),
+            Duty(node, "it reads its past", probes.past),
+            Duty(node, "its databases are whole", probes.databases),
+            Duty(node, "it could start again", probes.start),
+        ]
+        for duty in self._duties[node]:
+            node.processes_changed.append(duty.wake.set)
+            self._attached.put_nowait(duty)
+        node.probe = functools.partial(self._probe, node)
+
+    def methods(self, node_of: Callable[[str], Node]) -> Methods:
+        async def repair_node(name: str, stores: Sequence[StoreName]) -> list[str]:
+            kept = await repair(node_of(name), stores)
+            for duty in self._duties[node_of(name)]:
+                duty.report(())  # or the node would ask for another repair while it syncs
+            return kept
+
+        return {"node_probe": lambda name: self._probe(node_of(name)), "node_repair": repair_node}
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                duty = await self._attached.get()
+                tasks.create_task(restart_on_error(duty.follow, f"the check that {duty.words}", duty.node.reporter))
+
+    async def _probe(self, node: Node) -> None:
+        looks = {asyncio.create_task(duty.look(thorough=True)) for duty in self._duties[node]}
+        self._looks = {each for each in self._looks if not each.done()} | looks
+        for look in (await asyncio.wait(looks, timeout=_PATIENCE))[0]:
+            look.result()

@@ -1,0 +1,134 @@
+"""The probes of a node's stores. They send no transaction, and each reads a bounded piece after the last one."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import time
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from quorumkit.duties.database_files import survey
+from quorumkit.engines.storage import keeper_of
+from quorumkit.engines.transaction_managers import TM_SOCKET
+from quorumkit.errors import QuorumkitError
+from quorumkit.ethereum.rpc import IpcRpc, expecting
+from quorumkit.membership.start_check import check_start
+from quorumkit.model.health import label_of
+from quorumkit.model.problems import Problem
+from quorumkit.model.stores import StoreName, for_node, repair_command
+from quorumkit.node.node import Node
+from quorumkit.node.prepare import read_genesis
+from quorumkit.util.files import to_json, write_atomic
+from quorumkit.util.reporting import one_line
+from quorumkit.util.unix_sockets import unix_http_get
+
+_POSITIONS = Path("data/probes.json")
+_TIMEOUT = 120.0  # seconds
+_THOROUGH = 2.0
+"""Seconds after which a thorough probe begins no further piece."""
+_FILE_BYTES, _BLOCK_BYTES = 4 * 2**20, 256 * 2**10
+"""Bytes that a probe reads on average. After a larger file or block, the next probes read nothing."""
+
+_CHECK_DISK = "check that its disk has room, and is not mounted read-only"
+
+
+@dataclass
+class _Positions:
+    """The next block and file to read. They stay at damage, so that a restart does not hide it."""
+
+    block: int = 0
+    file: str = ""
+
+
+class Probes:
+    """See `Duty.probe` for the methods."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._at = _Positions()
+        with contextlib.suppress(OSError, ValueError, TypeError, KeyError):
+            stored = json.loads((node.directory / _POSITIONS).read_bytes())
+            self._at = _Positions(abs(int(stored["block"])), str(stored["file"]))
+        self._file_debt = self._block_debt = 0
+        self._first_block: int | None = None
+
+    async def payloads(self, thorough: bool) -> list[Problem]:
+        if all(store.name != "payloads" for store in self._node.upkeep.storage.stores):
+            return []
+        target = "/health?thorough" if thorough else "/health"
+        _, body = await unix_http_get(self._node.directory / TM_SOCKET, target, timeout=_TIMEOUT)
+        with expecting("the transaction manager"):
+            answer = json.loads(body)
+            if answer["damage"]:
+                return [self._damaged("payloads", answer["damage"])]
+            failure = answer["failure"]
+        return [Problem("store_fails", f"its payload store {failure}", _CHECK_DISK)] if failure else []
+
+    async def past(self, thorough: bool) -> list[Problem]:
+        self._block_debt = 0 if thorough else max(0, self._block_debt - _BLOCK_BYTES)
+        if self._block_debt or keeper_of(self._node.record) is None:
+            return []
+        if self._first_block is None:
+            with contextlib.suppress(QuorumkitError, OSError):  # `start` reports it
+                self._first_block = (await asyncio.to_thread(read_genesis, self._node.directory)).first_block
+        deadline, ends = time.monotonic() + _THOROUGH, 0 if self._at.block else 1
+        async with await self._server() as rpc:
+            while self._first_block and ends < 2 and time.monotonic() < deadline:
+                verdict = await rpc.call("quorumkit_checkBlocks", self._at.block, self._first_block, timeout=_TIMEOUT)
+                self._at.block = verdict["next"]
+                if damage := verdict.get("damage"):
+                    return [self._damaged("chain", damage)]
+                if not thorough:
+                    self._block_debt = verdict["bytes"]
+                    break
+                ends += not self._at.block
+        return []
+
+    async def databases(self, thorough: bool) -> list[Problem]:
+        node = self._node
+        if keeper_of(node.record) is None:
+            return []
+        found = await asyncio.to_thread(survey, node.directory, node.upkeep.storage, [*node.status.processes.values()])
+        if found.damage:
+            return [self._damaged(store, sign) for store, sign in found.damage.items()]
+        self._file_debt = 0 if thorough else max(0, self._file_debt - _FILE_BYTES)
+        deadline = time.monotonic() + _THOROUGH
+        async with await self._server() as rpc:
+            for file in sorted(found.files, key=lambda each: (each.path < self._at.file, each.path)):
+                self._at.file = file.path
+                if self._file_debt >= _FILE_BYTES or time.monotonic() > deadline:
+                    break
+                if damage := await rpc.call("quorumkit_checkFile", file.path, file.size, timeout=_TIMEOUT):
+                    return [self._damaged(file.store, f"{file.path}: {damage}")]
+                self._file_debt += 0 if thorough else file.size
+        return []
+
+    async def start(self, thorough: bool) -> list[Problem]:
+        node = self._node
+        node.upkeep.keep_configuration()
+        try:
+            await asyncio.to_thread(check_start, node.directory)
+            await asyncio.to_thread(self._save)
+        except QuorumkitError as error:
+            remedy = for_node(error.hint or "restore a backup", label_of(node.status))
+            return [Problem("cannot_restart", f"it could not start again ({error.message})", remedy)]
+        except OSError as error:
+            return [Problem("store_fails", f"its directory cannot be written ({error.strerror})", _CHECK_DISK)]
+        return []
+
+    def _save(self) -> None:
+        write_atomic(self._node.directory / _POSITIONS, to_json(asdict(self._at)), durable=False)
+
+    async def _server(self) -> IpcRpc:
+        socket = self._node.directory / self._node.record.engine_profile.ipc
+        return await IpcRpc.connect(socket, where="the JSON-RPC server")
+
+    def _damaged(self, store: StoreName, sign: str) -> Problem:
+        with contextlib.suppress(OSError):
+            self._save()
+        remedy = repair_command(label_of(self._node.status), store)
+        if store == "payloads":
+            remedy += "; or restore a backup, if it has private contracts without another party"
+        return Problem("store_damaged", f"its store `{store}` is damaged ({one_line(sign, max_length=200)})", remedy)
