@@ -1,4 +1,4 @@
-"""Commands: private list, add-party, remove-party, replace-party, approve, decline."""
+"""Commands: private list, add-party, remove-party, replace-party, approve, decline, acknowledge."""
 
 from __future__ import annotations
 
@@ -77,9 +77,9 @@ def _with_nodes(directory: NetworkDirectory, work: Callable[[Connections], Await
 def list_(name: str | None, limit: int | None, after: str | None, directory: NetworkDirectory, as_json: bool) -> None:
     """Show the private contracts of one node or of all nodes, with their parties, states and pending changes.
 
-    A contract is `active`; `waiting` while a party cannot be reached; `blocked` while a party is not a member; `behind`
-    while a node catches up; `stopped` if the parties' states differ; or `left` on a node that was removed from it. The
-    contracts that `verify` and `check` create have a note.
+    A contract is `active`; `waiting` while too few parties can be reached; `held` while a node lacks a payload;
+    `blocked` while a party is not a member; `behind` while a node catches up; `stopped` if the parties' states differ;
+    or `left` on a node that was removed from it. The contracts that `verify` and `check` create have a note.
 
     Contracts with the same parties are a group. Append its path to a party's JSON-RPC URL to get the private URL that
     follows the group when its parties change.
@@ -130,6 +130,8 @@ def _show(overview: Overview, *, is_first_page: bool) -> None:
         print_line(f"  contracts: {first_of(proposal.contracts)}")
         for warning in proposal.warnings:
             warn(warning)
+    for group in overview.not_final:
+        warn(group.text)
     for error in overview.unreachable.values():
         warn(f"contracts may be missing: {error}")
 
@@ -363,3 +365,22 @@ def decline(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bo
         print_line(f"{result.address}: would be declined")
     else:
         print_done(f"{result.address}: declined; the contracts keep their parties")
+
+
+@private.command()
+@click.argument("incident")
+@directory_option
+@json_option
+def acknowledge(incident: str, directory: NetworkDirectory, as_json: bool) -> None:
+    """End the problem about a rewritten result or a party that was left out. `quorumkit status` shows its id.
+
+    \b
+    quorumkit private acknowledge 3f9c2a71b0de
+    """
+    from quorumkit.operations.privacy import finality
+
+    ended = _with_nodes(directory, lambda nodes: finality.acknowledge(nodes, incident))
+    if as_json:
+        print_json({"acknowledged": [vars(each) for each in ended]})
+    else:
+        print_done(f"acknowledged: {ended[0].text}" if ended else "no incident is open")

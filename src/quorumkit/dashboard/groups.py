@@ -18,13 +18,13 @@ from quorumkit.operations.privacy.private_contracts import Contract, Overview, P
 MAX_GROUPS = 20
 """Number of groups on the start page; those with problems come first."""
 
-_HARMLESS = ("active", "behind", "left")
-"""States that need no operator. A node that is behind reports that in its status."""
+_HARMLESS = ("active", "behind", "held", "left")
+"""States that need no operator. A node that is behind, or stays held, reports that in its status."""
 
 _CAUSES = {
     "blocked": "a party is no longer a member",
     "stopped": "the parties' states differ",
-    "waiting": "a party cannot be reached",
+    "waiting": "too few parties can be reached",
 }
 
 

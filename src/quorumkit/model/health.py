@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from quorumkit.model.node_status import (
     CERTIFICATE_EXPIRY,
     CERTIFICATE_PROBLEM,
+    REFUSAL_REASON,
     NodeStatus,
     fault_words,
     private_words,
@@ -61,7 +62,8 @@ def _from_status(status: NodeStatus, parties: Mapping[str, str]) -> Iterator[Pro
         text = f"injected fault: {fault_words(status.faults)} (quorumkit fault heal)"
         yield Problem("injected_fault", text, "")
     yield from filter(None, [clock_problem(status), _disk_problem(status), *_certificate_problems(status)])
-    yield from (Problem(PRIVATE, text, "") for text in private_words(status, parties))
+    reason = status.figures.get(REFUSAL_REASON)
+    yield from (Problem(PRIVATE, text, "", reason=reason) for text in private_words(status, parties))
     yield from (Problem(STUCK, text, "") for text in stuck_words(status))
     if (waits_for := status.figures.get("waits_for")) and waits_for != status.error:
         yield Problem(SLOW_BLOCK, str(waits_for), "")

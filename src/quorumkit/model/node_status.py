@@ -267,6 +267,10 @@ CATCHING_UP = "private_catching_up"
 """Figure of the same node: the number of members whose private transactions it is still fetching or running."""
 PRIVATE_SYNCING = "private_syncing"
 """Figure of the same node: a text with its progress while it may not know all its private contracts, otherwise None."""
+REFUSAL_REASON = "private_reason"
+"""Figure of the same node: the reason for which it refuses some private requests, otherwise None."""
+NOT_FINAL = "private_groups_not_final"
+"""Figure of the same node: the number of its groups whose results a party can change. Earlier releases lack it."""
 NOT_COMPARED = "private_not_compared"
 """Figure of the same node: the number of members that it could not compare payloads with since its start."""
 COMPARISON_PROBLEM = "private_comparison_problem"
@@ -277,6 +281,7 @@ STUCK_ACCOUNTS = "stuck_accounts"
 STUCK_TRANSACTIONS = "stuck_transactions"
 """Figure of the same node: a text that names the first of these transactions."""
 
+_SEE_STATUS = "`quorumkit status` on the node has the details"
 _ANOTHER_PARTY = "another party"
 _ADDRESS_OR_KEY = re.compile(r"0x[0-9a-fA-F]{40,}|[A-Za-z0-9+/]{43}=")
 
@@ -322,14 +327,20 @@ def without_private_details(status: NodeStatus) -> NodeStatus:
     for name in ("private_problem", STUCK_TRANSACTIONS):
         if problem := figures.get(name):
             figures[name] = _ADDRESS_OR_KEY.sub("(hidden)", problem)
-    problems = status.problems and [
-        replace(each, text=_ADDRESS_OR_KEY.sub("(hidden)", each.text)) for each in status.problems
-    ]
+    problems = status.problems and [*dict.fromkeys(map(_for_others, status.problems))]
     return replace(status, figures=figures, problems=problems)
 
 
+def _for_others(problem: Problem) -> Problem:
+    if problem.kind.is_confidential:
+        return replace(problem, text=problem.kind.meaning, remedy=_SEE_STATUS)
+    return replace(problem, text=_ADDRESS_OR_KEY.sub("(hidden)", problem.text))
+
+
 def lacks_private_details(status: NodeStatus) -> bool:
-    """Whether `without_private_details` has hidden a stopped contract."""
+    """Whether `without_private_details` has hidden a stopped contract, or the text of a problem."""
+    if any(problem.remedy == _SEE_STATUS for problem in status.problems or ()):
+        return True
     parties = status.figures.get(OTHER_PARTIES)
     return isinstance(parties, dict) and _ANOTHER_PARTY in parties.values()
 

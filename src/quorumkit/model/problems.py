@@ -15,6 +15,9 @@ number. peers: all nodes are connected. clocks: the nodes' clocks agree. transac
 in a block. private: all parties of a private contract have the same state, nobody else has it, and all of them are
 members. health: no node has another problem."""
 
+HELD_SECONDS = 10
+"""Time for which a private group may wait for a payload without a problem."""
+
 BLOCKS_BEHIND = 20
 """Blocks by which a node may be behind the others without a problem."""
 
@@ -35,9 +38,11 @@ class Kind:
     """Whether the chain makes no blocks, as far as this node sees."""
     fails_up: bool = False
     """Whether `up` fails at once, as waiting cannot end the problem."""
+    is_confidential: bool = False
+    """Whether its text shows who deals with whom. The health port then has the meaning in its place."""
     spoils_backups: bool = False
     """Whether a copy of the node would have the problem too, so that it must displace no backup."""
-    checklist: Literal["validators", "keys", "TLS", "backups", "disks"] | None = None
+    checklist: Literal["validators", "private", "keys", "TLS", "backups", "disks"] | None = None
     """The item of `doctor`'s checklist that cannot be "ok" beside the problem."""
 
 
@@ -66,7 +71,41 @@ OF_THE_NODE: Mapping[str, Kind] = {
         "the certificate of JSON-RPC has expired; a warning from 14 days before, or if a new one cannot be used",
         checklist="TLS",
     ),
-    "private": Kind("private transactions are behind or wait, or a private contract is stopped", invariant="private"),
+    "private": Kind(
+        "private transactions are behind or wait, or a private contract is stopped. `reason` says why requests are "
+        "refused",
+        invariant="private",
+    ),
+    "group_held": Kind(
+        f"a private group has waited for a payload for {HELD_SECONDS} s",
+        invariant="private",
+        is_confidential=True,
+        checklist="private",
+    ),
+    "results_rewritten": Kind(
+        "private results have changed after the node could serve them",
+        invariant="private",
+        is_confidential=True,
+        checklist="private",
+    ),
+    "party_left_out": Kind(
+        "another member has created a private contract without a party of `always_for`",
+        invariant="private",
+        is_confidential=True,
+        checklist="private",
+    ),
+    "hand_over_fails": Kind(
+        "a hand-over or another decision of a private group keeps failing",
+        invariant="private",
+        is_confidential=True,
+        checklist="private",
+    ),
+    "not_final": Kind(
+        "a party can still change a private group's results", warning=True, is_confidential=True, checklist="private"
+    ),
+    "payloads_lacking": Kind(
+        "a party has missed private transactions of this node", warning=True, is_confidential=True
+    ),
     "contracts_blocked": Kind(
         "a party of a private contract has left, is denied or has a new key. `check` names the contracts",
         invariant="private",
@@ -195,6 +234,8 @@ class Problem:
     """Follows from the kind. Pass it only for a mild case of an error, such as a certificate that expires soon."""
     needs_sync: bool = False
     """Whether the remedy works only once the node is in sync."""
+    reason: str | None = None
+    """With the code `private`: the `error.data.reason` with which the node refuses some requests."""
 
     def __post_init__(self) -> None:
         if self.kind.warning:

@@ -546,11 +546,12 @@ async def ask_through(platform: Platform, hosts: Mapping[str, str]) -> dict[str,
 
 
 async def _add_private_details(platform: Platform, status: NodeStatus) -> None:
-    """Asks the node program for the addresses and parties of stopped contracts, which its health port hides."""
+    """Asks the node program for the addresses and parties of private contracts, which its health port hides."""
     if lacks_private_details(status):
         with contextlib.suppress(QuorumkitError):
             [own] = await call_program(platform, status.name, "node_status")
-            status.figures = NodeStatus.from_json(own).figures
+            whole = NodeStatus.from_json(own)
+            status.figures, status.problems = whole.figures, whole.problems
 
 
 def status_script(hosts: Iterable[str]) -> str:

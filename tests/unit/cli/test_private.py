@@ -355,3 +355,28 @@ def test_large_change_is_made_in_parts(bank: FakeParties, command: Command, monk
         (1, False),
     ]
     assert [bank.parties_of(each) for each in contracts] == [["node1", "node2", "node3"]] * 5
+
+
+def test_list_says_who_must_upgrade(bank: FakeParties, command: Command) -> None:
+    contract, keys = bank.deploy("node1", "node2"), [bank.keys["node1"], bank.keys["node2"]]
+    bank.states["node1", contract] = "held"
+    group = {"parties": keys, "outdated": keys[1:], "text": "node2 must upgrade"}
+    bank.nodes["node1"].answers["quorumkit_privateStatus"] = {"notFinal": [group]}
+    assert command("list").err == "warning: node2 must upgrade\n"
+    shown = command("list --json").json
+    assert [each["name"] for each in shown["not_final"][0]["outdated"]] == ["node2"]
+    assert (shown["contracts"][0]["state"], shown["contracts"][0]["final"]) == ("held", False)
+
+
+def test_incident_is_acknowledged_on_each_node_that_has_it(bank: FakeParties, command: Command) -> None:
+    for name in ("node1", "node3"):
+        incidents = [{"id": "0x" + "ab" * 32, "text": "node2 was late"}]
+        bank.nodes[name].answers |= {
+            "quorumkit_privateStatus": {"incidents": incidents},
+            "quorumkit_acknowledgeIncident": lambda _, own=incidents: own.clear(),
+        }
+    assert "is not the id" in command("acknowledge ab", 2).err
+    assert "abababababab" in command("acknowledge cdcdcdcdcdcd", 2).err
+    ended = command("acknowledge ABABABABABAB --json").json["acknowledged"]
+    assert [each["node"] for each in ended] == ["node1", "node3"]
+    assert "no incident is open" in command("acknowledge abababababab").out

@@ -9,7 +9,8 @@ import { count, number } from "./format.js";
 const STATES = {
   active: ["good", "It takes transactions."],
   behind: ["fair", "A node is fetching its transactions from the other parties."],
-  waiting: ["fair", "It takes no transactions while a party cannot be reached."],
+  waiting: ["fair", "It takes no transactions while too few parties can be reached."],
+  held: ["fair", "A node lacks one of its transactions, and answers for it again once a party supplies that."],
   blocked: ["bad", "A party is no longer a member. It takes transactions again once that party is allowed, removed or replaced."],
   stopped: ["bad", "The parties' states differ, so it can be neither read nor changed."],
   left: ["off", "The nodes in view are no longer its parties, and have its state as it was then."],

@@ -4,30 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
+import time
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from quorumkit.engines.base import (
-    ClientEvents,
-)
+from quorumkit.engines.base import ClientEvents
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc, expecting
 from quorumkit.model.node_status import (
     CATCHING_UP,
     COMPARISON_PROBLEM,
     NOT_COMPARED,
+    NOT_FINAL,
     OTHER_PARTIES,
     PRIVATE_SYNCING,
+    REFUSAL_REASON,
     STOPPED_CONTRACTS,
 )
-
-if TYPE_CHECKING:
-    pass
-
+from quorumkit.model.problems import HELD_SECONDS, Problem
 
 _PRIVATE_POLL = 2.0  # seconds
 _RECOVERY_POLL = 0.25  # seconds
+_MAX_LISTED = 5  # problems of one kind; a node may have a thousand groups
 OPENING = "opening its private state"
 
 
@@ -41,14 +41,7 @@ async def publish_private_state(socket: Path, report: ClientEvents) -> None:
                 while True:
                     status = await rpc.call("quorumkit_privateStatus")
                     with expecting("quorumkit_privateStatus"):
-                        report.publish("private_block", int(status["block"]))
-                        report.publish("private_contracts", int(status["contracts"]))
-                        stopped = {each["contract"]: each for each in status["stopped"] or ()}
-                        report.publish(STOPPED_CONTRACTS, {name: each["block"] for name, each in stopped.items()})
-                        report.publish(OTHER_PARTIES, {name: each["party"] for name, each in stopped.items()})
-                        report.publish("private_problem", status.get("problem") or None)
-                        is_current = _publish_recovery(status, report) and not status.get("syncing")
-                        report.publish(PRIVATE_SYNCING, _private_progress(status))
+                        is_current = _publish(status, report)
                     with contextlib.suppress(TimeoutError):
                         async with asyncio.timeout(_PRIVATE_POLL if is_current else _RECOVERY_POLL):
                             await rpc.closed()
@@ -58,6 +51,52 @@ async def publish_private_state(socket: Path, report: ClientEvents) -> None:
             finally:
                 await rpc.close()
         await asyncio.sleep(_RECOVERY_POLL)
+
+
+def _publish(status: Mapping[str, Any], report: ClientEvents) -> bool:
+    """Returns whether the node has run all its private transactions."""
+    report.publish("private_block", int(status["block"]))
+    report.publish("private_contracts", int(status["contracts"]))
+    stopped = {each["contract"]: each for each in status["stopped"] or ()}
+    report.publish(STOPPED_CONTRACTS, {name: each["block"] for name, each in stopped.items()})
+    report.publish(OTHER_PARTIES, {name: each["party"] for name, each in stopped.items()})
+    report.publish("private_problem", status.get("problem") or None)
+    report.publish(REFUSAL_REASON, status.get("reason") or None)
+    if "notFinal" in status:
+        report.publish(NOT_FINAL, len(status["notFinal"] or ()))
+    report.on_problems("private groups", group_problems(status, now=time.time()))
+    is_current = _publish_recovery(status, report) and not status.get("syncing")
+    report.publish(PRIVATE_SYNCING, _private_progress(status))
+    return is_current
+
+
+def group_problems(status: Mapping[str, Any], *, now: float) -> Iterator[Problem]:
+    """Yields the problems in an answer to `quorumkit_privateStatus`."""
+    held = [each for each in status.get("held") or () if now - each["since"] >= HELD_SECONDS]
+    remedy = "any party that has the payload supplies it when it runs. If none does, see `quorumkit votes`"
+    for text in _first([each["text"] for each in held]):
+        yield Problem("group_held", text, remedy)
+    for each in status.get("incidents") or ():
+        remedy = f"settle it with the other parties, then run `quorumkit private acknowledge {each['id'][2:14]}`"
+        if each["kind"] == "left_out":
+            yield Problem("party_left_out", each["text"], remedy)
+        else:
+            yield Problem("results_rewritten", each["text"], remedy)
+    for text in _first(status.get("failing") or []):
+        yield Problem("hand_over_fails", text, "the node keeps trying; see `quorumkit private list`")
+    not_final = sorted(status.get("notFinal") or (), key=lambda each: not each["outdated"])
+    for text in _first([each["text"] for each in not_final], 1):
+        yield Problem("not_final", text, "see `quorumkit private list`")
+    for each in status.get("lacking") or ():
+        count, since = each["payloads"], datetime.fromtimestamp(each["since"], UTC)
+        text = f"{each['name']} lacks {count:,} payload{'s' * (count != 1)} since {since:%Y-%m-%d %H:%M:%S} UTC"
+        yield Problem("payloads_lacking", text, "it catches up by itself when it is back")
+
+
+def _first(texts: list[str], limit: int = _MAX_LISTED) -> list[str]:
+    if len(texts) <= limit:
+        return texts
+    return [*texts[: limit - 1], f"{texts[limit - 1]} (and {len(texts) - limit:,} more)"]
 
 
 def _private_progress(status: Mapping[str, Any]) -> str | None:

@@ -9,12 +9,13 @@ from collections.abc import Sequence
 from quorumkit.errors import QuorumkitError
 from quorumkit.model.health import problems_in
 from quorumkit.model.node_directory import NodeDirectory
-from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.node_status import NOT_FINAL, NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.applications.developer_accounts import has_well_known_keys
 from quorumkit.operations.governance.rules_votes import has_rules
 from quorumkit.operations.governance.validators import WITNESSED, load_validators
 from quorumkit.operations.keys.sealing import list_keys
+from quorumkit.operations.privacy.private_contracts import can_change_parties
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.amounts import duration_words, size_words
 from quorumkit.util.reporting import Finding
@@ -37,6 +38,7 @@ async def check_readiness(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) ->
         await _validators(nodes, statuses[0].name),
         *([_members(spec), await _keys(nodes)] if has_spec else []),
         await _roles(nodes, statuses[0].name),
+        *([_private(nodes, statuses)] if can_change_parties(spec) else []),
         _api_keys(spec),
         _tls(spec),
         _backups(nodes, statuses),
@@ -119,6 +121,17 @@ async def _roles(nodes: OpenNetwork, witness: str) -> Finding:
             return Finding("roles", "note", "permissions are on, but depend on one admin's key", advice)
         return Finding("roles", "ok", f"permissions are on, with {len(rules.admins)} admins")
     return _unknown("roles", nodes, witness)
+
+
+def _private(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> Finding:
+    """Groups that are not final are a problem of their node, which replaces this finding."""
+    for status in statuses:
+        if not status.ready:
+            return _unknown("private", nodes, status.name)
+        if status.tm_key and NOT_FINAL not in status.figures:
+            text = f"{nodes.label(status.name)} runs an earlier Quorumkit, whose private results a party can change"
+            return Finding("private", "note", text, "upgrade it: docs/how-to/upgrade.md")
+    return Finding("private", "ok", "the results of all private groups are final")
 
 
 def _api_keys(spec: NetworkSpec) -> Finding:

@@ -1,6 +1,6 @@
 """The one way to vote: reads the tally, casts this operator's votes, and reports who is missing.
 
-Votes on validators, rules, parties and replacements are stored in four different places. A `Motion` hides which. Votes
+Votes on validators, rules, private contracts and replacements live in different places. A `Motion` hides which. Votes
 stay open, so the operators need not act at the same time, and a command that is killed can be run again.
 """
 
@@ -18,7 +18,7 @@ from quorumkit.platforms.handle import ask_each
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import poll
 
-Kind = Literal["validators", "rules", "parties", "replacement", "hand-over"]
+Kind = Literal["validators", "rules", "parties", "void", "replacement", "hand-over"]
 
 _POLL = 0.1  # seconds
 

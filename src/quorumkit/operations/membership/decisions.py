@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, TypeVar
 
-from quorumkit.errors import NodeError, UsageError, is_unknown_method
+from quorumkit.errors import NodeError, RpcError, UsageError, is_unknown_method
 from quorumkit.model.members import Member
 from quorumkit.model.rotation import Rotation
 from quorumkit.model.rules import PERMISSIONS, Change, RulesState, expelled_ordinal
@@ -42,16 +42,16 @@ from quorumkit.operations.membership.in_effect import in_effect
 from quorumkit.operations.membership.next_steps import next_hand_over, next_rotation_step, own_step, without_role
 from quorumkit.operations.membership.rotation import check_rotation, rotate
 from quorumkit.operations.privacy import private
+from quorumkit.operations.privacy.finality import void_motions
 from quorumkit.operations.privacy.private_contracts import (
     Overview,
     Page,
     can_change_parties,
     list_contracts,
     load_overview,
-    nodes_of,
 )
 from quorumkit.operations.privacy.private_members import Notify, PartyUpdates, ignore
-from quorumkit.platforms.handle import Answers
+from quorumkit.platforms.handle import Answers, Connections
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress, silent
 
@@ -149,7 +149,7 @@ def _failure(found: Answers[Any]) -> str | None:
 
 
 class _Finder:
-    """Finds the open decisions in the four places that store votes, and the next steps of hand-overs."""
+    """Finds the open decisions in the places that store votes, and the next steps of hand-overs."""
 
     def __init__(
         self,
@@ -371,12 +371,26 @@ class _Finder:
             notify(f"{result.node} has a new {begun.key} key; earlier backups have the old one, so make a new backup")
 
     async def _parties(self, stack: contextlib.AsyncExitStack) -> list[_Open]:
-        """Returns the open changes of parties, and the removals of expelled members that nobody has proposed yet."""
+        """Returns the decisions about private contracts."""
         if not can_change_parties(self._nodes.spec):
             return []
+        parties = await stack.enter_async_context(self._nodes.connections())
+        return [*await self._voids(parties), *await self._party_changes(parties)]
+
+    async def _voids(self, parties: Connections) -> list[_Open]:
+        try:
+            motions = await void_motions(parties)
+        except RpcError as error:
+            self.unread.append(f"cannot read which private groups are held: {error.message}")
+            return []
+        return [
+            _open(each, each.last_tally(), partial(each.approve_all, self._progress, self._confirm)) for each in motions
+        ]
+
+    async def _party_changes(self, parties: Connections) -> list[_Open]:
+        """Returns the open changes of parties, and the removals of expelled members that nobody has proposed yet."""
         expelled = self._state.expelled if self._state else {}
         try:
-            parties = await stack.enter_async_context(nodes_of(self._nodes))
             # Open changes come with any page, and a node may have very many contracts.
             overview = self._private = await load_overview(parties, page=None if expelled else Page(limit=1))
         except NodeError as error:

@@ -400,7 +400,7 @@ async def carry_out(clients: Connections, steps: Sequence[Step], progress: Progr
 
     progress("changing the parties of private contracts", 0, len(steps))
     async with time_limit(clients):
-        await _fund(clients, [party for step in steps for party in step.voters])
+        await fund_voters(clients, [party for step in steps for party in step.voters])
     (await ask_each(run, groups)).of_all()
     return sorted(changes, key=lambda change: change.contracts[0].lower())
 
@@ -457,7 +457,7 @@ async def vote(
     async with time_limit(clients):
         motion = PartyMotion.of(clients, proposal)
         if approves:
-            await _fund(clients, [*{*proposal.before, *proposal.after}])
+            await fund_voters(clients, [*{*proposal.before, *proposal.after}])
             return replace(change, missing=await motion.approve_all())
         await motion.decline(await motion.tally())
     return change
@@ -507,7 +507,7 @@ class PartyMotion(Motion):
             await wait_for_success(self._clients, name, transaction)
 
     async def decline(self, tally: Tally) -> None:
-        await _fund(self._clients, [self._voters[tally.own[0]]])
+        await fund_voters(self._clients, [self._voters[tally.own[0]]])
         await self.approve(tally.own[0], approves=False)
 
     async def approve_all(self) -> tuple[Party, ...]:
@@ -567,7 +567,7 @@ async def wait_for_success(clients: Connections, name: str, transaction: str | N
             raise NodeError(f"{name}: the transaction {transaction} failed: {receipt.get('reason')}")
 
 
-async def _fund(clients: Connections, voters: Sequence[Party]) -> None:
+async def fund_voters(clients: Connections, voters: Sequence[Party]) -> None:
     """Sends ether for their votes to voters that lack it, such as observers, if gas has a price. A voter is listed once
     for each of its votes."""
     for name in _connected(clients, voters):
@@ -586,13 +586,13 @@ async def _fund(clients: Connections, voters: Sequence[Party]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def time_limit(clients: Connections) -> AsyncIterator[None]:
+async def time_limit(clients: Connections, what: str = "the change of parties") -> AsyncIterator[None]:
     try:
         async with asyncio.timeout(TIMEOUT):
             yield
     except TimeoutError:
         option = clients.nodes.option
         raise WaitTimeoutError(
-            f"the change of parties has not taken effect after {TIMEOUT:g} s",
+            f"{what} has not taken effect after {TIMEOUT:g} s",
             hint=f"see `quorumkit status` and `quorumkit private list{option}`; the same command continues",
         ) from None

@@ -12,13 +12,13 @@ from typing import Any, Literal
 from quorumkit.errors import NodeError, RpcError, UsageError, is_unknown_method
 from quorumkit.ethereum.contracts import MARK, MARK_SLOT
 from quorumkit.ethereum.hashing import checksum_address
-from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
+from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.node_status import CATCHING_UP, NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.handle import Connections
 from quorumkit.platforms.nodes import OpenNetwork
 
-_STATES = ("stopped", "behind", "blocked", "waiting", "active", "left")
+_STATES = ("stopped", "held", "behind", "blocked", "waiting", "active", "left")
 """States of a contract on a node. If nodes differ, the first state in this order is shown."""
 _CONCURRENT_READS = 32
 _PER_REQUEST = 10_000  # contracts; all at once could exceed the size of a response
@@ -61,6 +61,8 @@ class Contract:
     """Chain id of its group; None if the nodes have left it, or run a release that does not tell."""
     unreachable: tuple[Party, ...] = ()
     """Parties that do not answer, so that the contract is `waiting`: it takes no transactions."""
+    final: bool = False
+    """Whether all these nodes know that no party can change its results any more."""
 
     @property
     def path(self) -> str | None:
@@ -129,6 +131,16 @@ class Proposal:
 
 
 @dataclass(frozen=True)
+class NotFinal:
+    """Group in which a party can still change earlier results, by delivering a payload late."""
+
+    parties: tuple[Party, ...]
+    outdated: tuple[Party, ...]
+    """Parties that must upgrade."""
+    text: str
+
+
+@dataclass(frozen=True)
 class Page:
     """Part of the list of contracts, which is sorted by address."""
 
@@ -151,6 +163,7 @@ class Overview:
     """Address after which the next page begins; None if no contracts follow."""
     all_groups: tuple[Group, ...] = ()
     """Groups without their contracts, for a page that may have no contract of some groups."""
+    not_final: tuple[NotFinal, ...] = ()
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -158,6 +171,7 @@ class Overview:
             "groups": [asdict(group) for group in self.groups],
             "changes": [asdict(proposal) for proposal in self.pending],
             "unreachable": dict(self.unreachable),
+            "not_final": [asdict(group) for group in self.not_final],
             "next": self.next,
         }
 
@@ -182,7 +196,7 @@ class Overview:
 
     def parties_of(self, keys: Iterable[str]) -> tuple[Party, ...]:
         """Returns the parties with these keys, in the order of their names."""
-        return _parties_of(self.parties, keys)
+        return parties_with(self.parties, keys)
 
 
 def can_change_parties(spec: NetworkSpec) -> bool:
@@ -337,6 +351,7 @@ class _Answers:
     """Empty if all contracts were asked for."""
     block: int
     is_behind: bool
+    not_final: list[dict[str, Any]]
 
 
 async def _ask(name: str, rpc: Rpc, page: Page | None, *, is_behind: bool) -> _Answers:
@@ -353,10 +368,15 @@ async def _ask(name: str, rpc: Rpc, page: Page | None, *, is_behind: bool) -> _A
             if not is_unknown_method(error):  # earlier releases have no groups
                 raise
     block = quantity(await rpc.call("eth_blockNumber"), "eth_blockNumber", name)
-    if isinstance(rpc, IpcRpc):  # only the socket has this method, whose answer is more recent than the node's status
-        with expecting(name):
-            is_behind = bool((await rpc.call("quorumkit_privateStatus")).get("behind"))
-    return _Answers(members, contracts, proposals, groups, block, is_behind)
+    try:
+        status = await rpc.call("quorumkit_privateStatus")  # more recent than the node's status
+    except RpcError as error:
+        if not is_unknown_method(error):  # earlier releases have it only on the socket
+            raise
+        return _Answers(members, contracts, proposals, groups, block, is_behind, [])
+    with expecting(name):
+        is_behind, not_final = bool(status.get("behind")), status.get("notFinal") or []
+    return _Answers(members, contracts, proposals, groups, block, is_behind, not_final)
 
 
 async def _contracts_of(rpc: Rpc, after: str | None, count: int) -> list[dict[str, Any]]:
@@ -392,11 +412,16 @@ def _combine(answers: Mapping[str, _Answers], unreachable: Mapping[str, str]) ->
             # Each node warns about the contracts that it has.
             warnings.setdefault(proposal["address"], {}).update(dict.fromkeys(warnings_of(proposal)))
     contracts = [_contract(known, copies[address]) for address in sorted(copies, key=str.lower)]
+    not_final = {tuple(each["parties"]): each for answer in answers.values() for each in answer.not_final}
     return Overview(
         {contract.address: contract for contract in contracts},
         {with_checksum(address): _proposal(known, each, warnings[address]) for address, each in proposals.items()},
         known,
         unreachable,
+        not_final=tuple(
+            NotFinal(parties_with(known, keys), parties_with(known, each["outdated"]), each["text"])
+            for keys, each in not_final.items()
+        ),
     )
 
 
@@ -405,12 +430,13 @@ def _contract(known: Mapping[str, Party], copies: Mapping[str, dict[str, Any]]) 
     states = {name: copies[name]["state"] for name in sorted(copies, key=lambda name: (len(name), name))}
     return Contract(
         with_checksum(current["address"]),
-        _parties_of(known, current["parties"]),
-        _parties_of(known, current["mandatory"] or ()),
+        parties_with(known, current["parties"]),
+        parties_with(known, current["mandatory"] or ()),
         min(states.values(), key=_STATES.index),
         states,
+        final=all(copy.get("final") for copy in (current, *(c for c in copies.values() if c["state"] != "left"))),
         chain_id=_number(current.get("chainId")),
-        unreachable=_parties_of(known, {key for copy in copies.values() for key in copy.get("unreachable") or ()}),
+        unreachable=parties_with(known, {key for copy in copies.values() for key in copy.get("unreachable") or ()}),
     )
 
 
@@ -419,16 +445,17 @@ def _proposal(known: Mapping[str, Party], answer: dict[str, Any], warnings: Iter
     return Proposal(
         with_checksum(answer["address"]),
         tuple(map(with_checksum, answer["contracts"])),
-        _parties_of(known, answer["parties"]),
-        _parties_of(known, after),
-        _parties_of(known, answer["missing"] or ()),
+        parties_with(known, answer["parties"]),
+        parties_with(known, after),
+        parties_with(known, answer["missing"] or ()),
         answer["state"],
         GroupAfter.read(answer),
         tuple(warnings),
     )
 
 
-def _parties_of(known: Mapping[str, Party], keys: Iterable[str]) -> tuple[Party, ...]:
+def parties_with(known: Mapping[str, Party], keys: Iterable[str]) -> tuple[Party, ...]:
+    """Returns the parties with these keys, in the order of their names."""
     parties = [known.get(key) or Party(key) for key in keys]
     return tuple(sorted(parties, key=lambda each: (len(each.name or each.key), each.name or "", each.key)))
 

@@ -14,7 +14,7 @@ from quorumkit.engines.bft import private_status
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
-from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.model.node_status import NodeStatus, State, lacks_private_details, without_private_details
 from quorumkit.node.state import RunningState
 from support.samples import planned, spec_of
 from support.waiting import until
@@ -75,3 +75,26 @@ async def test_node_is_not_ready_while_it_rebuilds_its_private_state(monkeypatch
         publishing.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await publishing
+
+
+def test_problems_of_groups_name_parties_only_to_the_operator() -> None:
+    answer = {
+        "held": [{"since": since, "text": f"seller sent it at {since}"} for since in (*range(8), 95)],
+        "incidents": [{"id": "0x" + "ab" * 32, "kind": kind, "text": "seller"} for kind in ("rewritten", "left_out")],
+        "failing": ["seller does not sign"],
+        "notFinal": [{"outdated": [], "text": "signing"}, {"outdated": ["key"], "text": "seller must upgrade"}],
+        "lacking": [{"name": "seller", "payloads": 1200, "since": 60}],
+    }
+    status = NodeStatus("node1", problems=[*private_status.group_problems(answer, now=100)])
+    assert {each.code: each.text for each in status.problems} == {
+        "group_held": "seller sent it at 4 (and 3 more)",
+        "results_rewritten": "seller",
+        "party_left_out": "seller",
+        "hand_over_fails": "seller does not sign",
+        "not_final": "seller must upgrade (and 1 more)",
+        "payloads_lacking": "seller lacks 1,200 payloads since 1970-01-01 00:01:00 UTC",
+    }
+    hidden = without_private_details(status)
+    assert (len(hidden.problems), lacks_private_details(hidden), lacks_private_details(status)) == (6, True, False)
+    assert not any(word in str(hidden.to_json()) for word in ("seller", "abab"))
+    assert not [*private_status.group_problems({}, now=100)]

@@ -1,0 +1,53 @@
+"""The decision to void, on fake nodes."""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+
+import pytest
+
+from quorumkit.errors import NodeError
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.operations.network import load_network
+from quorumkit.operations.privacy.finality import void_motions
+from quorumkit.util.reporting import silent
+from support.fake_parties import FakeParties
+
+VOIDED = "the parties have voted to go on without this transaction"
+
+
+@pytest.mark.parametrize("reason", [VOIDED, "execution reverted", None])
+async def test_vote_passes_only_if_the_transaction_was_voided(tmp_path, monkeypatch, reason):
+    bank = FakeParties(tmp_path, monkeypatch)
+    *own, other = keys = [bank.keys["node1"], bank.keys["node2"], bank.add_member("node5")]
+    hold = {"id": "0x" + "ab" * 32, "parties": keys, "transaction": "0xcd", "sender": other, "block": 7, "count": 2}
+    hold |= {"since": time.time(), "cause": "payload", "canVoid": True, "approved": [], "missing": [*keys]}
+
+    def vote(key, _, approves):
+        hold["missing" if approves else "approved"].remove(key)
+        hold["approved" if approves else "missing"].append(key)
+
+    for name in ("node1", "node2"):
+        bank.nodes[name].answers |= {
+            "quorumkit_privateStatus": lambda: {"held": [hold] if hold["missing"] else []},
+            "quorumkit_voidPrivate": partial(vote, bank.keys[name]),
+            "eth_getTransactionReceipt": {"reason": reason},
+        }
+    async with load_network(NetworkDirectory(tmp_path)).connections() as clients:
+        assert not await void_motions(clients)
+        hold["since"] -= 60
+        [motion], asked = await void_motions(clients), []
+        assert motion.decision(motion.last_tally()).waits_for == ("node1", "node2")
+        await motion.approve_all(silent, asked.append)
+        assert sorted(hold["approved"]) == sorted(own)
+        assert "0xcd of node5 and 1 more" in asked[0]
+        await motion.decline(await motion.tally())
+        assert not hold["approved"]
+        vote(other, None, True)
+        if reason == VOIDED:
+            await motion.approve_all(silent, asked.append)
+            assert (await motion.tally()).passed
+        else:
+            with pytest.raises(NodeError, match="nothing was voided"):
+                await motion.approve_all(silent, asked.append)
