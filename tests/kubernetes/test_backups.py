@@ -9,6 +9,7 @@ from typing import Any
 import pyrage
 import pytest
 
+from quorumkit.model.recipients import EXAMPLE
 from support.cluster import eventually
 from support.key_services import needs_vault, running_vault
 from support.member_releases import Member
@@ -55,6 +56,7 @@ def test_policy_lets_the_pods_reach_the_store(store: dict[str, Any], rule: dict[
     ("values", "message"),
     [
         ({"backup": {"to": "s3://backups"}}, "backup.recipients: needed"),
+        ({"backup": BACKUP | {"recipients": [EXAMPLE]}}, "the example from age"),
         ({"backup": {"keep": 3}}, "only with backup.to"),
         ({"backup": BACKUP | {"to": "/node/backups"}}, "is on no volume of its own"),
         ({"backup": BACKUP | {"to": "/tmp"}}, "is on no volume of its own"),
@@ -84,7 +86,8 @@ def test_members_return_from_their_backups(default_tag: str, members: list[Membe
         assert vault.authority
 
         def settings(member: Member, schedule: str = "0 0 1 1 *") -> dict[str, Any]:
-            place = {"to": f"{store.address}/{member.name}", "endpoint": store.endpoint, "existingSecret": "store"}
+            place = {"to": f"{store.address}/{member.name}", "existingSecret": "store"}
+            place |= {"endpoint": store.tls_endpoint, "ca": store.authority.read_text()}
             return {"backup": BACKUP | place | {"schedule": schedule}}
 
         def restoring(member: Member) -> dict[str, Any]:
@@ -118,6 +121,8 @@ def test_members_return_from_their_backups(default_tag: str, members: list[Membe
             eventually(lambda: member.quorumkit(*read, code=None).strip() == "7", "the private value", pause=2)
 
         reads_contract(bank)
+        bank.kubectl("patch", "configmap", "bank-founded", "--type=merge", '--patch={"data": null}')
+        eventually(lambda: bank.get("configmap", "bank-founded").get("data"), "the mark, after a sync", pause=2)
         bank.lose_volume()
         bank.waiting_for_backup()
         assert backups(bank) == last
@@ -127,6 +132,10 @@ def test_members_return_from_their_backups(default_tag: str, members: list[Membe
         bank.quorumkit("validators", "resume")  # it is the only validator
         assert bank.running(peers=1)["account"] == before["account"]
         reads_contract(bank)
+
+        eventually(lambda: any("/" in name for name in backups(bank)), "a backup of the restored copy")
+        bank.quorumkit("backup", "take-over")
+        eventually(lambda: sum("/" not in name for name in backups(bank)) > len(last), "the series goes on")
 
         eventually(lambda: len(backups(insurer)) > 1, "a backup by the schedule")
         insurer.kubectl("delete", "secret", "invitation")

@@ -190,8 +190,14 @@ def test_sealed_node_reports_failures_and_backs_up_new_keys(tmp_path, key):
         eventually(lambda: status()["last_backup"] > made and not status()["problems"], "the next attempt")
         [new] = disk.iterdir()
         assert new != old
-        assert "the last one is" in quorumkit("doctor", path).out
+        assert "is on the node's own disk" in quorumkit("doctor", path).out
+        assert "the next is due at" in quorumkit("status", path).out
         secrets, rotated = secrets_of(network.node(1)), keys_of(network)
+
+        (network.node(1) / "cometbft/config/priv_validator_key.json").unlink()
+        [problem] = eventually(lambda: [p for p in status()["problems"] if p["code"] == "backup_failed"], "a problem")
+        assert "priv_validator_key.json" in problem["text"]
+        assert [*disk.iterdir()] == [new]
 
     done("restore", disk, tmp_path / "restored", "--identity", key[0])
     assert files_with(tmp_path / "restored", secrets) == []

@@ -17,6 +17,7 @@ import pytest
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
+from support.certificates import authority, certify
 from support.ports import free_ports
 from support.waiting import poll
 
@@ -33,6 +34,9 @@ class ObjectStore:
     endpoint: str
     secret: str
     server: subprocess.Popen[bytes]
+    tls_endpoint: str
+    authority: Path
+    """The certificate of the private authority of `tls_endpoint`."""
     address: str = f"s3://{BUCKET}"
 
     @property
@@ -69,6 +73,8 @@ def running_store(home: Path, host: str = "127.0.0.1") -> Iterator[ObjectStore]:
     that they reach; its other ports are on loopback."""
     home.mkdir(parents=True, exist_ok=True)
     names = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
+    names.append("s3.port.https")
+    certify(authority(home / "authority"), home, "store", address=host)
     ports, secret = dict(zip(names, free_ports(len(names)), strict=True)), secrets.token_hex(16)
     identities = [
         {"name": name, "credentials": [{"accessKey": name, "secretKey": secret}], "actions": ["Read", "List", *more]}
@@ -80,6 +86,7 @@ def running_store(home: Path, host: str = "127.0.0.1") -> Iterator[ObjectStore]:
         *("-master.raftHashicorp", "-master.electionTimeout=1s", "-master.volumeSizeLimitMB=1024"),
         *("-volume.max=100", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock"),
         *("-s3", f"-s3.ip.bind={host}", "-s3.config=s3.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"),
+        *("-s3.cert.file=store.pem", "-s3.key.file=store.key"),
         *(f"-{name}={port}" for name, port in ports.items()),
     ]
     environment = {"HOME": str(home), "PATH": os.defpath}
@@ -87,7 +94,13 @@ def running_store(home: Path, host: str = "127.0.0.1") -> Iterator[ObjectStore]:
         (home / "weed.log").open("wb") as log,
         subprocess.Popen(command, cwd=home, env=environment, stdout=log, stderr=log) as server,
     ):
-        store = ObjectStore(f"http://{host}:{ports['s3.port']}", secret, server)
+        store = ObjectStore(
+            f"http://{host}:{ports['s3.port']}",
+            secret,
+            server,
+            f"https://{host}:{ports['s3.port.https']}",
+            home / "authority/ca.pem",
+        )
 
         def has_bucket() -> bool:
             assert server.poll() is None, (home / "weed.log").read_text()

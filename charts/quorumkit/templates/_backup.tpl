@@ -21,6 +21,9 @@ backup:
 {{- define "quorumkit.checkBackup" -}}
 {{- $backup := .Values.backup | default dict -}}
 {{- $restore := .Values.restore | default dict -}}
+{{- if contains "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p" (toJson (list $backup.recipients .Values.keys)) -}}
+{{- fail "backup.recipients, keys.offline: age1ql3z… is the example from age's documentation, whose private key you do not have; `age-keygen` makes a key" -}}
+{{- end -}}
 {{- if $backup.to -}}
 {{- if ne (include "quorumkit.consensus" .) "bft" }}{{ fail "backup.to: only with the consensus kind bft" }}{{ end -}}
 {{- if not $backup.recipients }}{{ fail "backup.recipients: needed with backup.to, as backups hold the node's keys; `age-keygen` makes a key" }}{{ end -}}
@@ -30,11 +33,11 @@ backup:
 {{- if ne (empty $restore.from) (empty $restore.existingSecret) -}}
 {{- fail "restore.from, restore.existingSecret: set both, as only the private key in the Secret opens a backup" -}}
 {{- end -}}
-{{- if and (or $backup.existingSecret $backup.endpoint $backup.peers) (not (include "quorumkit.usesStore" .)) -}}
-{{- fail "backup.existingSecret, backup.endpoint, backup.peers: only with an object store in backup.to or restore.from" -}}
+{{- if and (or $backup.existingSecret $backup.endpoint $backup.ca $backup.peers) (not (include "quorumkit.usesStore" .)) -}}
+{{- fail "backup.existingSecret, backup.ca, backup.endpoint, backup.peers: only with an object store in backup.to or restore.from" -}}
 {{- end -}}
-{{- if and $backup.endpoint (not (hasPrefix "s3:" ($backup.to | default ""))) (not (hasPrefix "s3:" ($restore.from | default ""))) -}}
-{{- fail "backup.endpoint: only with an address that begins with s3://" -}}
+{{- if and (or $backup.endpoint $backup.ca) (not (hasPrefix "s3:" ($backup.to | default ""))) (not (hasPrefix "s3:" ($restore.from | default ""))) -}}
+{{- fail "backup.ca, backup.endpoint: only with an address that begins with s3://" -}}
 {{- end -}}
 {{- range $value, $place := dict "backup.to" $backup.to "restore.from" $restore.from -}}
 {{- if hasPrefix "/" ($place | default "") -}}
@@ -49,8 +52,11 @@ backup:
 {{- end -}}
 {{- end -}}
 
-{{/* Variables for `backup.endpoint`, as a list. */}}
+{{/* Variables for `backup.ca` and `backup.endpoint`, as a list. */}}
 {{- define "quorumkit.storeEnv" -}}
+{{- with (.Values.backup | default dict).ca }}
+- {name: AWS_CA_BUNDLE_BYTES, value: {{ toJson . }}}
+{{- end }}
 {{- with (.Values.backup | default dict).endpoint }}
 - {name: AWS_ENDPOINT_URL, value: {{ quote . }}}
 {{- if hasPrefix "http:" . }}
@@ -104,6 +110,14 @@ backup:
   volumeMounts:
     - {name: data, mountPath: /node}
     - {name: quorumkit-restore, mountPath: /etc/quorumkit-restore, readOnly: true}
+    # The backup must fit the spec, and the invitation or the founder's mark.
+    - {name: spec, mountPath: /etc/quorumkit, readOnly: true}
+    {{- if include "quorumkit.invitation" $ }}
+    - {name: join, mountPath: /etc/quorumkit-join, readOnly: true}
+    {{- end }}
+    {{- if include "quorumkit.marksFounding" $ }}
+    - {name: quorumkit-cluster, mountPath: /etc/quorumkit-cluster, readOnly: true}
+    {{- end }}
     - {name: tmp, mountPath: /tmp}
     {{- with $.Values.extraVolumeMounts }}
     {{- tpl (toYaml .) $ | nindent 4 }}

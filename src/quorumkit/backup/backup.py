@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import os
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -47,7 +48,7 @@ from quorumkit.model.node_record import read_record
 from quorumkit.node.prepare import genesis_of, state_file_of
 from quorumkit.platforms.launch import COPIES, read_launch, start_files
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.files import private_directory
+from quorumkit.util.files import private_directory, write_atomic
 from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tar import Files, Tree, Writer, entries
 from quorumkit.util.text import read_path_variable
@@ -139,7 +140,7 @@ def back_up(
         content = _write(directory, backed_up, backup_rules, still, path, lock, progress)
     # Nobody knows whether a backup in a pipe or in a container's /tmp ever arrives in a safe place.
     if len(names) == len(network.plan.nodes) and not isinstance(path, Pipe) and not is_temporary(path):
-        directory.last_backup.touch()
+        note_backup(directory, path, [tree.path for tree in trees.values() if isinstance(tree, Tree)])
     warning = None
     if backed_up.node_directory and not (read_launch(directory.path) or start_files(directory.path)):
         warning = "the spec and the join secret are outside the node's directory, and not in the backup: keep a copy"
@@ -181,6 +182,12 @@ def back_up_running(
         return snapshot_of(directory.node(name), with_chain=name == source)
 
     _write(directory, _summary(directory, spec.name, names, source, made), rules, snapshot, path, lock, silent)
+
+
+def note_backup(directory: NetworkDirectory, path: Location, nodes: Sequence[Path]) -> None:
+    """Writes `last_backup` for `doctor`. `nodes` are the directories of the saved nodes that are on this machine."""
+    shares_disk = isinstance(path, Path) and path.stat().st_dev in {node.stat().st_dev for node in nodes}
+    write_atomic(directory.last_backup, os.fsencode(str(path)) if shares_disk else b"", durable=False)
 
 
 def check_outside(place: Location | Bucket, directory: NetworkDirectory) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import Annotated
 
@@ -21,6 +22,7 @@ from quorumkit.node.prepare import read_genesis
 from quorumkit.operations.lifecycle.pins import PINS_NAME
 from quorumkit.platforms.identities import JOIN_SECRET
 from quorumkit.util.files import PARTIAL, to_json
+from quorumkit.util.tar import Entry
 
 TOP_LEVEL = (
     SPEC_NAME,
@@ -89,14 +91,17 @@ def genesis_digest(directory: NetworkDirectory) -> str:
     return read_genesis(nodes[0] if nodes else directory.node(node_name(1))).digest
 
 
-def read_backed_up(content: bytes) -> BackupSummary:
-    """Parses the summary of a backup.
+def first_summary(found: Iterator[Entry], source: object) -> tuple[BackupSummary, int]:
+    """Reads the summary, and its size, from the first of the files of the backup `source`.
 
     Raises:
         CorruptFileError: the summary is invalid.
     """
+    first = next(found, None)
+    if first is None or first.name != SUMMARY:
+        raise CorruptFileError(f"{source}: its contents are not those of a backup")
     try:
-        return BackupSummary.model_validate_json(content)
+        return BackupSummary.model_validate_json(first.content()), first.size
     except ValidationError as error:
         where = ".".join(str(part) for part in error.errors()[0]["loc"])
         raise CorruptFileError(f"the backup's {SUMMARY} is wrong: {where}: {error.errors()[0]['msg']}") from None

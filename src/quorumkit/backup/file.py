@@ -28,6 +28,7 @@ from typing import IO, Any, cast
 
 from quorumkit.backup.objects import StoredBackup
 from quorumkit.errors import CorruptFileError, NewerFormatError, QuorumkitError, UsageError
+from quorumkit.model.recipients import recipient_of, usable_keys
 from quorumkit.util.files import new_file
 from quorumkit.util.tar import BLOCK, END, NoHeader, header, padding, read_header
 from quorumkit.util.text import UnreadableTextError, read_text
@@ -96,7 +97,7 @@ Location = Path | StoredBackup | Pipe
 
 
 @dataclass(frozen=True)
-class Sealed:
+class BackupFile:
     """Backup whose header was read, but not its encrypted contents."""
 
     path: Location
@@ -140,7 +141,7 @@ def write_encrypted(path: Location, lock: Lock, about: About, size: Callable[[],
         file.write(_entry(_ABOUT, About(about.network, about.made, size()).to_bytes()))
 
 
-def read_backup_header(path: Location) -> Sealed:
+def read_backup_header(path: Location) -> BackupFile:
     """Reads a backup's header, which needs no key.
 
     Raises:
@@ -155,7 +156,7 @@ def read_backup_header(path: Location) -> Sealed:
             except NoHeader:
                 head = None
             if head is None and _ABOUT in entries and (about := _read_about(entries[_ABOUT], path)).format > FORMAT:
-                return Sealed(path, about, entries.get(_IDENTITY), _PIPED_BEGIN, None)
+                return BackupFile(path, about, entries.get(_IDENTITY), _PIPED_BEGIN, None)
             if head is None or (head.name != _CONTENTS and head.size > _MAX_IDENTITY_SIZE) or head.name in entries:
                 raise _not_a_backup(path)
             if head.name == _CONTENTS:
@@ -167,16 +168,16 @@ def read_backup_header(path: Location) -> Sealed:
         rest = file.read(2 * len(END))
     about = _read_about(entries.get(_ABOUT, b""), path)
     if isinstance(path, Pipe):  # its end is not known yet; age notices if it is cut off
-        return Sealed(path, about, entries.get(_IDENTITY), begin, head.size)
+        return BackupFile(path, about, entries.get(_IDENTITY), begin, head.size)
     if head.size == 0 or whole < begin + head.size:
         raise CorruptFileError(f"{path}: cut off after {whole} bytes", hint=_COPY_AGAIN)
     if rest != padding(head.size) + END:
         raise CorruptFileError(f"{path}: damaged at its end", hint=_COPY_AGAIN)
-    return Sealed(path, about, entries.get(_IDENTITY), begin, head.size)
+    return BackupFile(path, about, entries.get(_IDENTITY), begin, head.size)
 
 
 @contextlib.contextmanager
-def open_encrypted(sealed: Sealed, opening: DecryptionKeys) -> Iterator[BufferedIOBase]:
+def open_encrypted(backup: BackupFile, opening: DecryptionKeys) -> Iterator[BufferedIOBase]:
     """Opens the stream of a backup's contents. If the file is damaged, reports that in place of the reader's error.
 
     Raises:
@@ -185,13 +186,13 @@ def open_encrypted(sealed: Sealed, opening: DecryptionKeys) -> Iterator[Buffered
     """
     import pyrage
 
-    identities = identities_of(opening, sealed.identity)
+    identities = identities_of(opening, backup.identity)
     failure: list[BaseException] = []
     reading, writing = os.pipe()
 
     def decrypt() -> None:
         try:
-            with os.fdopen(writing, "wb", _BUFFER) as pipe, _contents(sealed) as contents:
+            with os.fdopen(writing, "wb", _BUFFER) as pipe, _contents(backup) as contents:
                 try:
                     pyrage.decrypt_io(contents, pipe, identities)
                 finally:
@@ -212,21 +213,21 @@ def open_encrypted(sealed: Sealed, opening: DecryptionKeys) -> Iterator[Buffered
     finally:
         thread.join()
     if failure:
-        raise _why_not_decrypted(failure[0], sealed) from None
+        raise _why_not_decrypted(failure[0], backup) from None
     if isinstance(broken, zstd.ZstdError | EOFError):
-        raise CorruptFileError(f"{sealed.path}: its contents are not a backup's ({broken})") from None
+        raise CorruptFileError(f"{backup.path}: its contents are not a backup's ({broken})") from None
     if broken is not None:
         raise broken
 
 
 @contextlib.contextmanager
-def _contents(sealed: Sealed) -> Iterator[_Part]:
-    if isinstance(sealed.path, Pipe):
-        yield _Part(sys.stdin.buffer, sealed.size, sealed.path.beginning[sealed.begin :])
+def _contents(backup: BackupFile) -> Iterator[_Part]:
+    if isinstance(backup.path, Pipe):
+        yield _Part(sys.stdin.buffer, backup.size, backup.path.beginning[backup.begin :])
         return
-    with sealed.path.open("rb") as file:
-        file.seek(sealed.begin)
-        yield _Part(file, sealed.size)
+    with backup.path.open("rb") as file:
+        file.seek(backup.begin)
+        yield _Part(file, backup.size)
 
 
 class _Part:
@@ -249,14 +250,14 @@ class _Part:
         return data
 
 
-def _why_not_decrypted(error: BaseException, sealed: Sealed) -> BaseException:
+def _why_not_decrypted(error: BaseException, backup: BackupFile) -> BaseException:
     import pyrage
 
-    if isinstance(error, pyrage.DecryptError) and sealed.identity is None:
-        return UsageError(f"{sealed.path}: none of the given keys opens it", hint="give another key: --identity FILE")
+    if isinstance(error, pyrage.DecryptError) and backup.identity is None:
+        return UsageError(f"{backup.path}: none of the given keys opens it", hint="give another key: --identity FILE")
     # age reports damaged data as an OSError without a number.
     if isinstance(error, pyrage.DecryptError) or (isinstance(error, OSError) and error.errno is None):
-        return CorruptFileError(f"{sealed.path}: damaged", hint=_COPY_AGAIN)
+        return CorruptFileError(f"{backup.path}: damaged", hint=_COPY_AGAIN)
     return error
 
 
@@ -370,26 +371,16 @@ def key_from_passphrase(passphrase: str) -> Lock:
     return Lock([identity.to_public()], encrypted)
 
 
-def key_for_recipients(recipients: Sequence[str]) -> Lock:
+def key_for_recipients(recipients: Sequence[str], source: str = "--recipient") -> Lock:
     """Creates a lock for the owners of public keys: `age1…`, `ssh-ed25519 …` or `ssh-rsa …`.
 
     Raises:
         UsageError: a text is not a public key.
     """
-    import pyrage
-
-    found: list[Any] = []
-    for text in recipients:
-        if text.startswith("AGE-SECRET-KEY-"):  # do not print the key
-            raise UsageError("--recipient: that is a private key", hint="give the public one: age-keygen -y KEY_FILE")
-        kind = pyrage.ssh if text.startswith("ssh-") else pyrage.x25519
-        try:
-            found.append(kind.Recipient.from_str(text))
-        except pyrage.RecipientError as error:
-            raise UsageError(
-                f"--recipient: {text[:40]!r} is not a public key ({error})", hint="create a key pair with age-keygen"
-            ) from None
-    return Lock(found)
+    try:
+        return Lock([*map(recipient_of, usable_keys(recipients))])
+    except ValueError as error:
+        raise UsageError(f"{source}: {error}", hint="create a key pair with age-keygen") from None
 
 
 def identities_of(opening: DecryptionKeys, encrypted: bytes | None) -> list[Any]:
@@ -433,17 +424,18 @@ def _read(path: Path) -> list[Any]:
     """Reads private keys from a file: an SSH key, or age keys, one per line with comments."""
     import pyrage
 
-    try:
-        text = read_text(path)
-        if text.startswith("-----BEGIN"):
-            return [pyrage.ssh.Identity.from_buffer(text.encode())]
-        lines = [line.strip() for line in text.splitlines()]
-        found = [pyrage.x25519.Identity.from_str(line) for line in lines if line and not line.startswith("#")]
-    except (pyrage.IdentityError, UnreadableTextError, ValueError):
-        found = []
+    lines: list[str] = []
+    with contextlib.suppress(UnreadableTextError):
+        lines = [line.strip() for line in read_text(path).strip().splitlines()]
+    found: list[Any] = []
+    hint = "give a key of age-keygen, but no post-quantum one; if the file has a passphrase, run age --decrypt first"
+    if lines and lines[0].endswith("PRIVATE KEY-----"):
+        hint = "only Ed25519 and RSA work; `ssh-keygen -p -N '' -f COPY` removes a passphrase, and converts PKCS#8"
+        with contextlib.suppress(pyrage.IdentityError, ValueError):
+            found.append(pyrage.ssh.Identity.from_buffer("\n".join([*lines, ""]).encode()))
+    for line in lines:
+        with contextlib.suppress(pyrage.IdentityError):  # a comment, or a key of another kind
+            found.append(pyrage.x25519.Identity.from_str(line))
     if not found:
-        raise UsageError(
-            f"{path}: no usable private key",
-            hint="create one with age-keygen; if the file has a passphrase, decrypt it first: age --decrypt",
-        )
+        raise UsageError(f"{path}: no usable private key", hint=hint)
     return found

@@ -15,7 +15,7 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
 
-from quorumkit.backup.backup import back_up_running, check_outside, is_temporary
+from quorumkit.backup.backup import back_up_running, check_outside, is_temporary, note_backup
 from quorumkit.backup.contents import RESTORED_COPY, genesis_digest
 from quorumkit.backup.file import key_for_recipients
 from quorumkit.backup.places import (
@@ -60,7 +60,10 @@ def make_scheduled_backup(node: Path) -> Arrival:
     last, numbers = read_notes(home).arrival, {name: _payload_numbers(home.node(name)) for name in names}
     has_new_store = any(numbers[name][0] > end > 0 for name, end in last.payloads.items() if name in numbers)
     spared = [*last.spared, *([last.address.rpartition("/")[2]] if has_new_store else [])]
-    back_up_running(home, names, record.name, path, key_for_recipients(record.backup.recipients), made)
+    back_up_running(
+        home, names, record.name, path, key_for_recipients(record.backup.recipients, "backup.recipients"), made
+    )
+    note_backup(home, path, [*map(home.node, names)])
     try:
         delete_old(folder, series, record.backup.keep, arrived=path.name, spared=spared)
     except (QuorumkitError, OSError) as error:

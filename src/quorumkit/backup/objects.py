@@ -18,10 +18,14 @@ from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import IO, Any, cast
+from typing import IO, TYPE_CHECKING, Any, cast
 
+from quorumkit.backup.store_settings import check_variables, client_options, prefix_of
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.util.reporting import one_line
+
+if TYPE_CHECKING:
+    from obstore.store import ObjectStore
 
 PIECE = 8 << 20  # bytes
 _PARTS = ".parts"
@@ -38,14 +42,23 @@ class Bucket:
     """A folder in an object store. The credentials come from the environment. All methods raise StoreError."""
 
     def __init__(self, address: str) -> None:
+        self._address = address.rstrip("/")
+        check_variables(address)
+        self._store = self._connect({})
+        # A bucket with Amazon's Object Lock refuses every upload without a checksum.
+        self._for_uploads = self._connect({"checksum_algorithm": "SHA256"}) if address[:2] == "s3" else self._store
+
+    def _connect(self, config: Any) -> ObjectStore:
         from obstore.store import from_url
 
-        self._address = address.rstrip("/")
-        with self._explained():
-            # No `client_options`: they would replace those of the environment, such as AWS_ALLOW_HTTP and a proxy.
-            self._store = from_url(
-                self._address, retry_config={"max_retries": 5, "retry_timeout": timedelta(minutes=3)}
+        with self._explained("connect"):
+            store: ObjectStore = from_url(
+                self._address,
+                config=config,
+                client_options=client_options(self._address),
+                retry_config={"max_retries": 5, "retry_timeout": timedelta(minutes=3)},
             )
+        return store
 
     def __str__(self) -> str:
         return self._address
@@ -55,13 +68,13 @@ class Bucket:
 
     def folders(self) -> list[str]:
         """Returns the names of the folders in this one."""
-        with self._explained():
+        with self._explained("list"):
             return [*self._store.list_with_delimiter()["common_prefixes"]]
 
     def sizes(self) -> dict[str, int]:
         """Returns the bytes of all complete files, by name."""
         total: Counter[str] = Counter()
-        with self._explained():
+        with self._explained("list"):
             listed = self._store.list_with_delimiter()
         names = {each["path"]: each["size"] for each in listed["objects"]}
         for folder in listed["common_prefixes"]:
@@ -71,51 +84,63 @@ class Bucket:
 
     def unfinished(self) -> list[str]:
         """Returns the names of uploads without a first piece. Some stores also list folders that were emptied."""
-        with self._explained():
+        with self._explained("list"):
             listed = self._store.list_with_delimiter()
         begun = {folder.removesuffix(_PARTS) for folder in listed["common_prefixes"] if folder.endswith(_PARTS)}
         return sorted(begun - {each["path"] for each in listed["objects"]})
 
     def parts(self, name: str) -> dict[str, int]:
         """Returns the sizes of a backup's pieces after the first, in their order."""
-        with self._explained():
+        with self._explained("list"):
             return dict(sorted((each["path"], each["size"]) for each in self._store.list(name + _PARTS).collect()))
 
     def size(self, name: str) -> int | None:
         """Returns the bytes of one object; None if it does not exist."""
-        with self._explained(), contextlib.suppress(FileNotFoundError):
+        with self._explained("read"), contextlib.suppress(FileNotFoundError):
             return self._store.head(name)["size"]
         return None
 
     def get(self, name: str) -> memoryview:
-        with self._explained():
+        with self._explained("read"):
             return memoryview(self._store.get(name).bytes())
 
     def put(self, name: str, content: bytes) -> None:
-        with self._explained():
-            self._store.put(name, content, use_multipart=False)
+        store = self._for_uploads
+        try:
+            with self._explained("write"):
+                store.put(name, content, use_multipart=False)
+        except StoreError as error:
+            if store is self._store or not re.search(r"answers (400|501)", error.message):
+                raise
+            with self._explained("write"):  # some other stores refuse the checksum
+                self._store.put(name, content, use_multipart=False)
+            self._for_uploads = self._store
 
     def delete(self, name: str) -> None:
         """Deletes a backup, or what has arrived of it."""
         for key in (name, *self.parts(name)):
-            with self._explained(), contextlib.suppress(FileNotFoundError):
+            with self._explained("delete"), contextlib.suppress(FileNotFoundError):
                 self._store.delete(key)
 
     @contextlib.contextmanager
-    def _explained(self) -> Iterator[None]:
+    def _explained(self, action: str) -> Iterator[None]:
         from obstore.exceptions import BaseError
 
         try:
             yield
         except (BaseError, OSError, ValueError) as error:
-            raise StoreError(f"{self._address}: {_reason_in(str(error))}", hint=_HINT) from None
+            reason = _reason_in(str(error), prefix_of(self._address))
+            raise StoreError(f"{self._address}: cannot {action}: {reason}", hint=_HINT) from None
 
 
-def _reason_in(text: str) -> str:
+def _reason_in(text: str, prefix: str) -> str:
     """Returns the cause from an error of the library, which buries it under the request and a dump of structures."""
     said, _, dump = text.partition("\n\nDebug source")
     if "builder error" in said and " http://" in said:
-        return "the store's endpoint has no TLS; use https://, or set AWS_ALLOW_HTTP=true"
+        return f"the store's endpoint has no TLS; use https://, or set {prefix}ALLOW_HTTP=true"
+    if refused := re.search(r"InvalidCertificate\(\s*(?:Other\w*\(\s*)*(\w+)", dump):
+        setting = "AWS_CA_BUNDLE, or the chart's backup.ca," if prefix == "AWS_" else "SSL_CERT_FILE"
+        return f"the store's certificate is not accepted ({refused[1]}); {setting} names a private authority"
     if status := re.search(r"status code: (\d+ [A-Za-z ]+)", said):
         details = re.findall(r"<(?:Code|Message)>([^<]+)<", said)
         return one_line(": ".join([f"the store answers {status[1]}", *details]))

@@ -6,7 +6,7 @@ import contextlib
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from quorumkit.backup.file import Location, Pipe
@@ -51,6 +51,11 @@ class Listed:
     made: datetime
     size: int = 0
 
+    @property
+    def is_from_the_future(self) -> bool:
+        """Whether its date is wrong by more than a clock in the wrong time zone. It would stay the newest for ever."""
+        return self.made > datetime.now(UTC) + timedelta(days=1)
+
 
 def place_at(text: str) -> Location | Bucket:
     """Returns what a user named: a path, `-`, or an address, which is one backup if it ends with `.backup`.
@@ -87,29 +92,6 @@ def backups_in(folder: Folder) -> list[Listed]:
     return sorted(filter(None, found), key=lambda each: (each.made, each.name))
 
 
-def newest(place: Location | Bucket, nodes: Sequence[str] = ()) -> Location:
-    """Returns the backup that a place stands for: itself, or a folder's newest that may have these nodes.
-
-    Raises:
-        UsageError: there is none, or the folder has backups of several networks or nodes.
-    """
-    if (folder := as_folder(place)) is None:
-        assert not isinstance(place, Bucket)
-        if not place.exists():
-            raise UsageError(f"{place}: does not exist", hint="name a backup, or the folder that has it")
-        return place
-    found = [each for each in backups_in(folder) if not nodes or each.series.node in (None, ALL, *nodes)]
-    hint = f"see quorumkit backup list {folder}"
-    if not found:
-        raise UsageError(f"{folder}: has no backup{f' of {nodes[0]}' if nodes else ''}", hint=hint)
-    scheduled = {each.series for each in found if each.series.node}
-    if len(scheduled) > 1 or len({each.series.network for each in found}) > 1:
-        raise UsageError(
-            f"{folder}: has backups of several nodes or networks", hint=f"give --node, or name one backup; {hint}"
-        )
-    return folder / found[-1].name
-
-
 def copy_folder_name(restored: datetime) -> str:
     """Returns the name of the folder, below `backup.to`, for the backups of a copy that was restored at that time."""
     return f"restored-{restored:{_TIME}}"
@@ -142,7 +124,7 @@ def delete_old(folder: Folder, series: Series, keep: int, *, arrived: str, spare
     """Deletes the oldest backups of a series beyond `keep`. The one that has just `arrived` stays whatever its date, as
     the clock may have been set back. The `spared` ones stay too, and do not count."""
     others = [each for each in backups_in(folder) if each.series == series and each.name not in (arrived, *spared)]
-    for each in others[::-1][keep - 1 :]:
+    for each in [each for each in reversed(others) if not each.is_from_the_future][keep - 1 :]:
         (folder / each.name).unlink()
 
 

@@ -16,41 +16,34 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
-from typing import Any
 
 from quorumkit.backup.backup import is_temporary
+from quorumkit.backup.choice import Owner
 from quorumkit.backup.contents import (
     CHAIN,
-    LOST_AND_FOUND,
     NODES,
     RESTORED_COPY,
-    SUMMARY,
     TOP_LEVEL,
     BackupSummary,
+    first_summary,
     genesis_digest,
     is_hidden,
-    read_backed_up,
 )
 from quorumkit.backup.file import DecryptionKeys, Location, open_encrypted, read_backup_header
 from quorumkit.backup.outline import Outline
 from quorumkit.backup.places import copy_folder_name
+from quorumkit.backup.relocation import relocate
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, QuorumkitError, UsageError
-from quorumkit.membership.exchange import derive_genesis
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import (
-    NETWORK_ID_NAME,
     NetworkDirectory,
-    ensure_network_id,
     locked,
     read_network_id,
-    write_fields,
 )
 from quorumkit.model.network import node_name, node_names
 from quorumkit.model.node_directory import NodeDirectory
-from quorumkit.model.node_keys import load_identity
-from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.operations.lifecycle.chain_copies import copy_chain, is_worth_copying
@@ -68,9 +61,7 @@ from quorumkit.util.files import (
     remove_abandoned,
     remove_leftovers,
     remove_tree,
-    sha256_of,
     staged_directory,
-    sync_directory,
     sync_trees,
     write_atomic,
 )
@@ -80,9 +71,6 @@ from quorumkit.util.tar import Entry, entries
 _MEGABYTE = 1_000_000
 _ROOM_LEFT = 64 * _MEGABYTE
 """Free disk space to leave, in bytes."""
-
-_RESTORED = ".restored"
-"""Folder on a volume with a complete restore, whose files have yet to move up."""
 
 Place = Callable[[PurePosixPath], Path | None]
 """Returns the target of a file in a backup; None to only check the file."""
@@ -98,6 +86,14 @@ class Checked:
     """Total size of the files in bytes."""
     fault: str | None = None
     """The reason why a node could not start from the backup, which then does not count."""
+
+    def require_start(self, path: Location) -> None:
+        """Raises CorruptFileError unless the backup counts."""
+        if self.fault:
+            raise CorruptFileError(
+                f"{path}: a node could not start from it: {self.fault}",
+                hint="make or use another backup; `quorumkit restore FILE DIR` still unpacks this one",
+            )
 
 
 @dataclass(frozen=True)
@@ -132,9 +128,10 @@ def restore_network(
     progress: Progress,
     *,
     runtime: str | None = None,
+    must_count: bool = False,
 ) -> RestoreResult:
     """Restores a network, or a member's node, to a new directory; starts nothing.
-    `runtime` selects another platform for the nodes.
+    `runtime` selects another platform for the nodes. `must_count` refuses a backup from which a node could not start.
 
     Raises:
         UsageError: the directory exists, the backup lacks nodes, or the nodes cannot run on the platform (`relocate`).
@@ -148,8 +145,10 @@ def restore_network(
         )
     read_backup_header(path)  # check it before creating files
     target.parent.mkdir(parents=True, exist_ok=True)
-    with _stage(target) as stage:
+    with staged(target) as stage:
         checked = _read(path, opening, progress, "restoring", lambda backed_up: lambda file: stage / file, stage)
+        if must_count:
+            checked.require_start(path)
         made, names = NetworkDirectory(stage), checked.backed_up.nodes
         if checked.backed_up.node_directory:
             made = NodeDirectory(stage / NODES / names[0])
@@ -180,39 +179,29 @@ def restore_network(
     return RestoreResult(checked, spec, names, copies_of(directory))
 
 
-def is_empty(volume: Path) -> bool:
-    """Returns whether a node's volume has no data. First finishes a restore that was killed in its last step."""
-    if (restored := volume / _RESTORED).is_dir():
-        for path in [*restored.iterdir()]:
-            path.rename(volume / path.name)
-        restored.rmdir()
-        sync_directory(volume)
-    return not volume.exists() or all(
-        path.name.startswith(".") or path.name == LOST_AND_FOUND for path in volume.iterdir()
-    )
+def owner_in(directory: NetworkDirectory, names: Sequence[str]) -> Owner:
+    """Returns the owner of the backups of lost nodes; any owner if no node is named."""
+    if not names:
+        return Owner()
+    spec, genesis = directory.read_spec(), ""
+    with contextlib.suppress(CorruptFileError):  # it was lost with the node
+        genesis = genesis_digest(directory)
+    return Owner(spec.name, genesis, tuple(full_name(spec, name) for name in names))
 
 
-def restore_to_volume(
-    path: Location, opening: DecryptionKeys, volume: Path, names: Sequence[str], progress: Progress
+def restore_first(
+    backups: Iterator[Location], restore: Callable[[Location], RestoreResult], warn: Callable[[str], None]
 ) -> RestoreResult:
-    """Restores the backup of a node's directory into a directory that `is_empty`. That may be a mount point, which
-    cannot be replaced, so the files are collected inside it.
-
-    Raises:
-        UsageError: the backup is that of a network's directory, or of another node than `names`.
-        CorruptFileError, NewerFormatError: see `check_backup`.
-    """
-    with _stage(private_directory(volume) / _RESTORED) as stage:
-        restored = restore_network(path, opening, NetworkDirectory(stage / "node"), progress)
-        if not restored.checked.backed_up.node_directory:
-            raise UsageError(f"{path}: the backup of a network's directory", hint="restore it without --if-empty")
-        if names and [*names] != [*restored.nodes]:
-            raise UsageError(f"{path}: does not contain {names[0]}, only {restored.nodes[0]}")
-        for file in [*(stage / "node").iterdir()]:
-            file.rename(stage / file.name)
-        (stage / "node").rmdir()
-    is_empty(volume)
-    return restored
+    """Restores the first of the backups that is not damaged. Raises the last one's error if all are."""
+    path = next(backups)
+    while True:
+        try:
+            return restore(path)
+        except CorruptFileError as error:
+            if (older := next(backups, None)) is None:
+                raise
+            warn(f"{error.message}; trying the older {older}")
+            path = older
 
 
 def _unpack_node(node: Path, to: Path, runtime: str | None) -> None:
@@ -231,7 +220,13 @@ def _unpack_node(node: Path, to: Path, runtime: str | None) -> None:
 
 
 def restore_nodes(
-    path: Location, opening: DecryptionKeys, directory: NetworkDirectory, requested: Sequence[str], progress: Progress
+    path: Location,
+    opening: DecryptionKeys,
+    directory: NetworkDirectory,
+    requested: Sequence[str],
+    progress: Progress,
+    *,
+    must_count: bool = False,
 ) -> RestoreResult:
     """Restores lost nodes to their network's directory; does not start them. The network may be running. If the chain
     is the same on all nodes, the restored nodes get the backup's public chain, and fetch the rest from the others.
@@ -257,7 +252,9 @@ def restore_nodes(
         remove_leftovers(private_directory(directory.nodes))
         with tempfile.TemporaryDirectory(dir=directory.nodes, prefix=".restored.", suffix=PARTIAL) as folder:
             stage = Path(folder)
-            checked = _read(path, opening, progress, "restoring", begin, stage)
+            checked = _read(path, opening, progress, "restoring", begin, stage, names)
+            if must_count:
+                checked.require_start(path)
             for name in names:
                 if is_worth_copying(spec, stage / CHAIN):
                     copy_chain(spec, stage / CHAIN, stage / NODES / name, progress, move=name == names[-1])
@@ -265,6 +262,7 @@ def restore_nodes(
             sync_trees([stage])
             for name in names:
                 (stage / NODES / name).rename(directory.node(name))
+        directory.last_check.unlink(missing_ok=True)
     return RestoreResult(checked, spec, names, copies_of(directory))
 
 
@@ -335,7 +333,7 @@ def _check_same(backed_up: BackupSummary, directory: NetworkDirectory, path: Loc
 
 
 @contextlib.contextmanager
-def _stage(target: Path) -> Iterator[Path]:
+def staged(target: Path) -> Iterator[Path]:
     """Creates a temporary directory that is renamed to `target` at the end. First removes those of killed calls."""
     remove_abandoned(target)
     with staged_directory(target) as stage:
@@ -353,28 +351,26 @@ def _read(
     doing: str,
     begin: Callable[[BackupSummary], Place],
     room: Path,
+    only: Sequence[str] = (),
 ) -> Checked:
-    """Reads and checks all files of a backup. `begin` gets the summary first, and may refuse the backup."""
-    sealed = read_backup_header(path)
-    size = files = 0
-    with open_encrypted(sealed, opening) as stream, contextlib.ExitStack() as stack:
+    """Reads and checks all files of a backup. `begin` gets the summary first, and may refuse the backup. The
+    outline is made below `room`, for `only` these nodes or else for all."""
+    header = read_backup_header(path)
+    files = 0
+    with open_encrypted(header, opening) as stream, contextlib.ExitStack() as stack:
         found = entries(stream)
-        first = next(found, None)
-        if first is None or first.name != SUMMARY:
-            raise CorruptFileError(f"{path}: its contents are not those of a backup")
-        backed_up = read_backed_up(first.content())
+        backed_up, size = first_summary(found, path)
         place = begin(backed_up)
-        outline = stack.enter_context(Outline(backed_up, room, needs_payloads=True))
-        size += first.size
+        outline = stack.enter_context(Outline(backed_up, room, needs_payloads=True, only=only))
         for entry in found:
             size, files = size + entry.size, files + 1
-            if sealed.size is not None and size > sealed.about.size:
+            if header.size is not None and size > header.about.size:
                 raise CorruptFileError(
                     f"{path}: larger than declared", hint="do not trust this file: ask where it comes from"
                 )
             file = PurePosixPath(entry.name)
             _check_place(file, backed_up)
-            whole = f" of {sealed.about.size // _MEGABYTE}" if sealed.about.size else ""
+            whole = f" of {header.about.size // _MEGABYTE}" if header.about.size else ""
             progress(f"{doing}: {size // _MEGABYTE}{whole} MB")
             # Backups of earlier releases may have hidden files.
             is_stray = file.is_relative_to(NODES) and is_hidden(PurePosixPath(*file.parts[2:]))
@@ -447,56 +443,3 @@ def _write_additional_files(node: Path, spec: NetworkSpec, *, alone: bool) -> No
     for path, content in files.items():
         private_directory((node / path).parent)
         write_atomic(node / path, content, mode=SECRET_MODE)
-
-
-# Moves a restored network to another platform.
-#
-# Nodes keep their identities. Nodes that exchange identities agree on the same genesis again, or use their record of
-# it. So nodes whose keys were created by one command can also move to a platform where nothing is shared.
-
-
-def relocate(directory: NetworkDirectory, nodes: Sequence[str], runtime: str | None) -> NetworkSpec:
-    """Changes a restored directory for another platform, before it is used, and returns the new spec. `runtime` None
-    keeps the platform.
-
-    Raises:
-        SpecError: the spec has fields that the platform does not support.
-        UsageError: the nodes would not find each other there, or not agree on the same genesis.
-    """
-    before = spec = directory.read_spec()
-    if runtime not in (None, before.runtime):
-        if before.member and runtime == "kubernetes":
-            raise UsageError(
-                "--runtime kubernetes: a member's directory runs its node as a process or with Compose",
-                hint="restore it with another --runtime",
-            )
-        if consensus_of(before.consensus.kind).has_fixed_addresses:
-            raise UsageError(
-                f"--runtime {runtime}: with {before.consensus.kind} the nodes cannot change their addresses",
-                hint="restore it without --runtime",
-            )
-        fields: dict[str, Any] = {"runtime": runtime}
-        if runtime == "kubernetes" or before.identities == "exchanged":
-            fields["identities"] = "exchanged"
-        spec = write_fields(directory, fields)
-    if spec.identities != before.identities:
-        _check_agree(directory, nodes, spec)
-    on_volumes = spec.identities == "exchanged" and spec.runtime != "process" and not spec.member
-    if on_volumes:
-        # Use a new id, as volumes with the original network's id may still exist.
-        (directory.path / NETWORK_ID_NAME).unlink(missing_ok=True)
-        ensure_network_id(directory.path)
-    if on_volumes or spec.runtime != before.runtime:
-        for name in nodes:  # it has addresses of the old platform; `up` writes it again
-            (directory.node(name) / RECORD_NAME).unlink(missing_ok=True)
-    return spec
-
-
-def _check_agree(directory: NetworkDirectory, nodes: Sequence[str], spec: NetworkSpec) -> None:
-    identities = [load_identity(directory.node(name), spec.engine_profile.further_keys) for name in nodes]
-    if derive_genesis(spec, identities).digest != sha256_of(directory.genesis):
-        raise UsageError(
-            f"--runtime {spec.runtime}: nodes of this network were replaced, so the remaining nodes cannot agree on "
-            "its genesis",
-            hint="restore it with another --runtime",
-        )

@@ -153,7 +153,7 @@ def _report(node: Node) -> BackupSpec | None:
         node.problems.set("backups", [])
         return None
     notes = read_notes(home_of(node.directory))
-    node.status.last_backup = notes.made
+    node.status.last_backup, node.status.next_backup = notes.made, notes.due(settings)
     node.problems.set("backups", notes.problems(settings, time.time()))
     return settings
 
@@ -186,7 +186,6 @@ async def _back_up_if_due(node: Node, settings: BackupSpec) -> None:
             for name in arrival.spared[len(notes.arrival.spared) :]:
                 node.log("WARN", f"{name} is the last backup of a payload store that was lost, and is never deleted")
             notes = Notes(notes.since, began, time.time() - began, covers, arrival)
-            home.last_backup.touch()
         _write_notes(home, notes)
     _report(node)
 

@@ -7,6 +7,7 @@ import signal
 import sys
 import unicodedata
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -15,13 +16,15 @@ import click
 from quorumkit.cli.display import shown
 from quorumkit.cli.options import Renamed, directory_argument, json_option
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
-from quorumkit.errors import CorruptFileError, UsageError
+from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.util.commands import PASSPHRASE
 from quorumkit.util.text import read_text, read_variable
 
 if TYPE_CHECKING:
-    from quorumkit.backup.file import DecryptionKeys, Lock
+    from quorumkit.backup.file import DecryptionKeys, Location, Lock
+    from quorumkit.backup.restore import RestoreResult
+    from quorumkit.util.reporting import Progress
 
 
 # Passphrases and keys of backups, from options, the environment or a prompt. A passphrase is never a command-line
@@ -79,7 +82,7 @@ def decryption_keys(identities: Sequence[Path], passphrase_file: Path | None) ->
         raise UsageError(
             "--identity and --passphrase-file exclude each other", hint="give the one that fits the backup"
         )
-    return DecryptionKeys(lambda: _possible_passphrases(_passphrase(passphrase_file, new=False)), identities)
+    return DecryptionKeys(cache(lambda: _possible_passphrases(_passphrase(passphrase_file, new=False))), identities)
 
 
 def _passphrase(file: Path | None, *, new: bool) -> str:
@@ -90,7 +93,10 @@ def _passphrase(file: Path | None, *, new: bool) -> str:
     elif is_terminal(sys.stdin):
         text = click.prompt("Passphrase", hide_input=True, confirmation_prompt=new, err=True)
     else:
-        raise UsageError("a backup contains private keys and needs a passphrase", hint=f"{_HINT}; or --recipient KEY")
+        raise UsageError(
+            "a backup contains private keys and needs a passphrase",
+            hint=f"{_HINT}; or --recipient KEY" if new else _HINT,
+        )
     if not _as_seen(text):
         raise UsageError("the passphrase is empty", hint=_HINT)
     return text
@@ -231,7 +237,7 @@ def list_(place: str, as_json: bool) -> None:
     \b
     quorumkit backup list s3://ledger-backups/insurer
     """
-    from quorumkit.backup.places import as_folder, backups_in, place_at
+    from quorumkit.backup.places import as_folder, backups_in, folders_of_copies, place_at
 
     if (folder := as_folder(place_at(place))) is None:
         raise UsageError(
@@ -254,6 +260,8 @@ def list_(place: str, as_json: bool) -> None:
         print_line(f"{each.made:%Y-%m-%d %H:%M} UTC  {_size(each.size):>9}  {folder / each.name}")
     if not found:
         print_line(f"{folder}: no backups")
+    for apart in filter(backups_in, folders_of_copies(folder)):
+        warn(f"a restored copy has further backups, in {apart}")
 
 
 @backup.command()
@@ -266,16 +274,15 @@ def verify(file: str, identities: tuple[Path, ...], passphrase_file: Path | None
     \b
     quorumkit backup verify mynet.backup
     """
-    from quorumkit.backup.places import newest, place_at
+    from quorumkit.backup.choice import Owner, newest_first
+    from quorumkit.backup.places import place_at
     from quorumkit.backup.restore import check_backup
 
     with ProgressLine(quiet=as_json) as progress:
-        path = newest(place_at(file))
-        checked = check_backup(path, decryption_keys(identities, passphrase_file), progress)
-    if checked.fault:
-        raise CorruptFileError(
-            f"{path}: a node could not start from it: {checked.fault}", hint="repair the node, and make a new backup"
-        )
+        keys = decryption_keys(identities, passphrase_file)
+        path = next(newest_first(place_at(file), Owner(), keys, warn))
+        checked = check_backup(path, keys, progress)
+    checked.require_start(path)
     backed_up = checked.backed_up
     if as_json:
         print_json({**backed_up.model_dump(), "files": checked.files, "content_bytes": checked.content, "ok": True})
@@ -334,12 +341,21 @@ def take_over(directory: NetworkDirectory, as_json: bool) -> None:
     is_flag=True,
     help="DIR is a node's volume: restore the node into it, or do nothing if it has data. For a pod's init container.",
 )
+@click.option(
+    "--allow",
+    "allowed",
+    multiple=True,
+    metavar="PROGRAM",
+    help="With --if-empty: a program or key service that the backup may name, although $QUORUMKIT_SPEC does not.  "
+    "[default: the lines of $QUORUMKIT_RESTORE_ALLOW]",
+)
 @decryption_options
 @json_option
 def restore(
     directory: NetworkDirectory,
     file: str,
     if_empty: bool,
+    allowed: tuple[str, ...],
     names: tuple[str, ...],
     runtime: str | None,
     identities: tuple[Path, ...],
@@ -350,19 +366,18 @@ def restore(
 
     Every file is checked against its digest before the directory appears, and existing files are never overwritten. The
     network continues from the last block in the backup. FILE may be - for standard input, an address, or a folder of
-    backups, of which the newest is taken.
+    backups, of which it takes the newest from which the nodes could start.
 
     \b
     quorumkit restore mynet.backup mynet
     quorumkit restore mynet.backup mynet --node node3
     """
-    from quorumkit.backup.places import newest, place_at
-    from quorumkit.backup.restore import is_empty, restore_network, restore_nodes, restore_to_volume
-    from quorumkit.operations.network import full_name
-    from quorumkit.platforms.launch import COPIES, read_launch
+    from quorumkit.backup.volume import is_empty
 
     if (names or if_empty) and runtime:
         raise UsageError("--runtime: a single node runs where its network does", hint="leave --runtime out")
+    if allowed and not if_empty:
+        raise UsageError("--allow: only with --if-empty", hint="leave it out: other restores name the programs")
     if if_empty and not is_empty(directory.path):
         if as_json:
             print_json({"directory": str(directory.path.absolute()), "nodes": []})
@@ -371,14 +386,23 @@ def restore(
         return
     keys = decryption_keys(identities, passphrase_file)
     with ProgressLine(quiet=as_json) as progress:
-        chosen = names if if_empty else [full_name(directory.read_spec(), name) for name in names]
-        path = newest(place_at(file), chosen)
         if if_empty:
-            restored = restore_to_volume(path, keys, directory.path, names, progress)
-        elif names:
-            restored = restore_nodes(path, keys, directory, names, progress)
+            restored = _restore_volume(file, keys, directory.path, names, allowed, progress)
         else:
-            restored = restore_network(path, keys, directory, progress, runtime=runtime)
+            restored = _restore_directory(file, keys, directory, names, runtime, progress)
+    _show_restored(
+        restored, directory, as_json=as_json, starts_itself=if_empty, several=len(restored.nodes) > 1 and bool(names)
+    )
+
+
+def _show_restored(
+    restored: RestoreResult, directory: NetworkDirectory, *, as_json: bool, starts_itself: bool, several: bool
+) -> None:
+    from quorumkit.backup.surprises import notes_on
+    from quorumkit.model.node_directory import directory_at
+    from quorumkit.platforms.launch import COPIES, read_launch
+
+    notes = notes_on(directory_at(directory.path), restored.nodes)
     backed_up = restored.checked.backed_up
     if restored.checked.fault:
         warn(f"a node cannot start from this backup as it is: {restored.checked.fault}")
@@ -390,12 +414,16 @@ def restore(
                 "nodes": restored.nodes,
                 "made": backed_up.made,
                 "copies": [str(copy) for copy in restored.copies],
+                "notes": notes,
+                "fault": restored.checked.fault,
             }
         )
         return
     nodes = shown(restored.spec, restored.nodes)
     print_done(f"{restored.spec.name}: {nodes} restored to {directory.path}, as of {backed_up.made}")
-    if if_empty:
+    for note in notes:
+        warn(note)
+    if starts_itself:
         return
     for copy in restored.copies:
         warn(f"{copy} has the same network with the same keys: run only one of the two, and destroy the other first")
@@ -404,6 +432,41 @@ def restore(
         kept = f"; its spec and join secret are in {files}" if files.is_dir() else ""
         print_line(f"copy it to the node's volume, or start it with its `quorumkit node run` command{kept}")
         return
-    print_line(
-        f"start {'it' if len(restored.nodes) == 1 or not names else 'them'}: quorumkit up{directory.as_argument}"
-    )
+    print_line(f"start {'them' if several else 'it'}: quorumkit up{directory.as_argument}")
+
+
+def _restore_volume(
+    file: str, keys: DecryptionKeys, volume: Path, names: Sequence[str], allowed: Sequence[str], progress: Progress
+) -> RestoreResult:
+    from quorumkit.backup.choice import newest_first
+    from quorumkit.backup.places import place_at
+    from quorumkit.backup.restore import restore_first
+    from quorumkit.backup.volume import Expected, restore_to_volume
+
+    allowed = allowed or (read_variable("QUORUMKIT_RESTORE_ALLOW") or "").splitlines()
+    expected = Expected.from_environment(volume, names, allowed)
+    backups = newest_first(place_at(file), expected.owner, keys, warn)
+    return restore_first(backups, lambda path: restore_to_volume(path, keys, volume, expected, progress), warn)
+
+
+def _restore_directory(
+    file: str,
+    keys: DecryptionKeys,
+    directory: NetworkDirectory,
+    names: Sequence[str],
+    runtime: str | None,
+    progress: Progress,
+) -> RestoreResult:
+    from quorumkit.backup.choice import newest_first
+    from quorumkit.backup.places import as_folder, place_at
+    from quorumkit.backup.restore import owner_in, restore_first, restore_network, restore_nodes
+
+    place = place_at(file)
+    must_count = as_folder(place) is not None  # a backup that the user names may be the last one with a key
+
+    def restore_from(path: Location) -> RestoreResult:
+        if names:
+            return restore_nodes(path, keys, directory, names, progress, must_count=must_count)
+        return restore_network(path, keys, directory, progress, runtime=runtime, must_count=must_count)
+
+    return restore_first(newest_first(place, owner_in(directory, names), keys, warn), restore_from, warn)

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from quorumkit.node.control import Methods
     from quorumkit.node.node import Node
 
+_REWRITE_INTERVAL = 60.0  # seconds
 _RESTORE = "restore its backup with `quorumkit restore`, or in a pod with the chart's value `restore.from`"
 _SOURCE = "founding"
 _RISK = "would found a second ledger if it lost its directory"
@@ -104,7 +105,8 @@ class FoundOnce:
         await asyncio.Event().wait()
 
     async def _write(self, mark: Mark) -> None:
-        """Writes the mark as soon as the network exists. The node runs on if that fails."""
+        """Writes the mark as soon as the network exists, and again and again, as a tool that replaces the chart's
+        resources erases it. The node runs on if that fails."""
         assert self._node.gate is not None
         await self._node.gate.locked.wait()
         lock, backoff = self._store.read_lock(), Backoff(_FIRST_PAUSE, _MAX_PAUSE)
@@ -118,7 +120,7 @@ class FoundOnce:
                 await asyncio.sleep(backoff.next())
             else:
                 self._node.problems.set(_SOURCE, [])
-                return
+                await asyncio.sleep(_REWRITE_INTERVAL)
 
     def _wait(self, problem: Problem) -> None:
         self._report(problem)

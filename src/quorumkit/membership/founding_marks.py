@@ -27,7 +27,7 @@ _ONE_INSTALL = timedelta(seconds=10)
 
 
 class Mark(Protocol):
-    """The place of a mark. Both methods raise `NodeError` if they cannot reach it."""
+    """The place of a mark. Its methods raise `NodeError` if they cannot reach it."""
 
     @property
     def start_over(self) -> str:
@@ -35,6 +35,10 @@ class Mark(Protocol):
         ...
 
     async def exists(self) -> bool: ...
+
+    async def genesis(self) -> str:
+        """Returns the digest of the founded network's genesis; empty if the mark does not have it."""
+        ...
 
     async def write(self, genesis: str) -> None: ...
 
@@ -67,6 +71,9 @@ class StatedMark:
     async def exists(self) -> bool:
         return True
 
+    async def genesis(self) -> str:
+        return ""
+
     async def write(self, genesis: str) -> None:
         """Writes nothing, as the operator keeps the setting."""
 
@@ -87,6 +94,10 @@ class FileMark:
             return self.path.name in await asyncio.to_thread(os.listdir, self.path.parent)
         except OSError as error:
             raise NodeError(f"{self.path.parent}: {error.strerror or error}") from None
+
+    async def genesis(self) -> str:
+        text = await asyncio.to_thread(self.path.read_text, "ascii", "replace") if await self.exists() else ""
+        return text.strip()
 
     async def write(self, genesis: str) -> None:
         try:
@@ -117,6 +128,9 @@ class ClusterMark:
         pods = await _ask_cluster("GET", f"apis/apps/v1/namespaces/{{}}/statefulsets/{self.name}")
         return _created(mark) - _created(pods) > _ONE_INSTALL
 
+    async def genesis(self) -> str:
+        return str(((await _ask_cluster("GET", self._config_map)).get("data") or {}).get("genesis", ""))
+
     async def write(self, genesis: str) -> None:
         await _ask_cluster("PATCH", self._config_map, {"data": {"genesis": genesis}})
 
@@ -131,6 +145,7 @@ async def _ask_cluster(method: str, path: str, patch: dict[str, Any] | None = No
         server = Endpoint(os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"]))
         namespace, token = ((SERVICE_ACCOUNT / name).read_text("utf-8").strip() for name in ("namespace", "token"))
         tls = ssl.create_default_context(cafile=SERVICE_ACCOUNT / "ca.crt")
+        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 would refuse the authorities of older clusters
     except (KeyError, ValueError, OSError) as error:
         raise NodeError(f"this is no pod with the token of a service account ({error})") from None
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/merge-patch+json"}

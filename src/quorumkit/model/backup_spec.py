@@ -8,10 +8,18 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
+from quorumkit.model.recipients import keys_in, recipient_of
 from quorumkit.model.values import Part
 
 _ADDRESS = re.compile(r"(s3|gs|az)://[a-z0-9][a-z0-9._-]*(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*/?")
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
+_NAMED = {
+    "@hourly": "0 * * * *",
+    **dict.fromkeys(["@daily", "@midnight"], "0 0 * * *"),
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    **dict.fromkeys(["@yearly", "@annually"], "0 0 1 1 *"),
+}
 
 
 def is_address(text: str) -> bool:
@@ -47,6 +55,7 @@ def _next_time(schedule: str, after: float) -> float:
 def _schedule(text: str) -> str:
     from cronsim import CronSimError
 
+    text = _NAMED.get(text.strip().lower(), text)
     try:
         _next_time(text, 0)
     except (CronSimError, StopIteration) as error:
@@ -57,12 +66,13 @@ def _schedule(text: str) -> str:
 
 
 def _recipient(text: str) -> str:
-    import pyrage
-
     try:
-        (pyrage.ssh if text.startswith("ssh-") else pyrage.x25519).Recipient.from_str(text)
-    except pyrage.RecipientError:  # the text may be a private key, so the error does not repeat it
-        raise ValueError("not a public key of age (age1…) or SSH; `age-keygen -y KEY_FILE` prints it") from None
+        keys_in(text)
+    except ValueError as error:
+        try:  # earlier releases stored values of which they read only the first key; a backup reports the others
+            recipient_of(text)
+        except ValueError:
+            raise error from None
     return text
 
 
@@ -73,7 +83,8 @@ class BackupSpec(Part):
     """Where the backups go: `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER`, `az://CONTAINER/FOLDER`, or the absolute path
     of a directory that exists. The credentials are the store's usual environment variables."""
     schedule: Annotated[str, AfterValidator(_schedule)] = "0 2 * * *"
-    """When to make a backup, as in a crontab, in UTC. A change of keys or validators is followed by a backup too."""
+    """When to make a backup, in UTC: five fields as in a crontab, or a name such as `@daily`. Of six fields, the first
+    is the second. A change of keys or validators is followed by a backup too."""
     keep: int = Field(default=14, ge=1)
     """How many scheduled backups to keep. Older ones are deleted after a new one has arrived."""
     recipients: tuple[Annotated[str, AfterValidator(_recipient)], ...] = Field(min_length=1, strict=False)

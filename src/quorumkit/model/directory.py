@@ -24,6 +24,7 @@ from quorumkit.model.members import NO_ACCOUNT, MemberNetwork
 from quorumkit.model.network import Network, Node, node_name, node_names, own_ordinals, plan, ports_in
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord, PeerRecord, made_with, read_record
+from quorumkit.model.recipients import usable_keys
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_edits import note_edits
 from quorumkit.model.spec_file import (
@@ -122,8 +123,14 @@ class NetworkDirectory:
 
     @property
     def last_backup(self) -> Path:
-        """An empty file whose time is that of the last complete backup of all the directory's nodes."""
+        """A file whose time is that of the last complete backup of all the directory's nodes. It has the backup's path
+        if that is on a node's own disk, and is empty otherwise."""
         return self.state / "last-backup"
+
+    @property
+    def last_check(self) -> Path:
+        """The blocks that `check` has seen. A restore deletes the file, as restored nodes lack the latest."""
+        return self.state / "checked.json"
 
     @property
     def founding_mark(self) -> Path:
@@ -473,6 +480,7 @@ _SCHEMA = Path(__file__).parent / SCHEMA_NAME
 def ensure_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     """Writes the spec if there is none, and this version's schema for editors. The caller must hold the directory's
     lock."""
+    _check_recipients(directory, spec)
     for leftover in directory.state.glob(
         f".{SCHEMA_NAME}.*{PARTIAL}"
     ):  # only the schema's: running programs also write here
@@ -485,6 +493,21 @@ def ensure_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
         # well.
         write_fields(directory, {"consensus.kind": kind})
     note_edits(directory.state, spec)
+
+
+def _check_recipients(directory: NetworkDirectory, spec: NetworkSpec) -> None:
+    """Refuses keys that would open nothing. A node that has them already must still start, and its backups fail."""
+    given = {
+        "backup.recipients": spec.backup.recipients if spec.backup else (),
+        "keys.offline": (spec.keys.offline,) if spec.keys and spec.keys.offline else (),
+    }
+    for field, texts in given.items():
+        try:
+            usable_keys(texts)
+        except ValueError as error:
+            records = "".join(path.read_text("utf-8", "replace") for path in directory.nodes.glob(f"*/{RECORD_NAME}"))
+            if not all(json.dumps(text) in records for text in texts):
+                raise SpecError(f"{field}: {error}", hint="create a key pair with age-keygen") from None
 
 
 def write_nodes(directory: NetworkDirectory, nodes: NodesSpec, *, dry_run: bool = False) -> NetworkSpec:

@@ -140,6 +140,8 @@ class NodeStatus:
     """All that is wrong. None if the node is stopped or runs an earlier release; `health.problems_of` covers those."""
     last_backup: float | None = None
     """Time of the last scheduled backup that has arrived, in seconds since 1970; None without one."""
+    next_backup: float | None = None
+    """Time at which the next one is due; None without a schedule."""
 
     def describe(self, record: NodeRecord) -> None:
         """Copies the facts that are in the node's record."""

@@ -15,6 +15,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, ValidationError
 
 from quorumkit.errors import CorruptFileError, KeyServiceError, NewerFormatError, UsageError
+from quorumkit.model.recipients import EXAMPLE, NOT_YOURS
 from quorumkit.model.values import StrictModel
 from quorumkit.util.credentials import Credentials, updated
 from quorumkit.util.files import SECRET_MODE, read_json, sync_directory, to_json, write_atomic
@@ -169,6 +170,8 @@ def write_seal(directory: Path, wanted: KeysSpec) -> Seal:
     from quorumkit.util.key_services import key_service
 
     present = read_seal(directory)
+    if wanted.offline == EXAMPLE != (present and present.offline):
+        raise UsageError(f"the offline key: {NOT_YOURS}", hint="create a key pair with age-keygen")
     offline = wanted.offline or (present.offline if present else None)
     key = data_key(present) if present else os.urandom(_KEY_BYTES)
     seal = Seal(

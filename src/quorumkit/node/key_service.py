@@ -145,7 +145,7 @@ def _look_ahead(directory: Path, credentials: Credentials, remedy: str) -> _Outl
         lease = service.renew(credentials) if isinstance(service := key_service(seal.service), Vault) else None
     except KeyServiceError as error:
         text = f"its token for Vault may expire, as it cannot be renewed: {error.message}"
-        return _Outlook(Problem(TOKEN_EXPIRES, text, error.hint or ""), _PAUSE)
+        return _Outlook(Problem(TOKEN_EXPIRES, text, error.hint or ""), _PAUSE_AFTER_FAILURE)
     if lease is None:
         return _Outlook(None, _PAUSE)
     return _Outlook(_expiry(lease, credentials, remedy), min(_PAUSE, max(lease.left / 4, 0.5)))

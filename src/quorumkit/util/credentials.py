@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
+
+from quorumkit.errors import UsageError
 
 Credentials = Mapping[str, str]
 """An environment, or the part of it that a service reads."""
@@ -23,11 +26,34 @@ OF_PROGRAMS = (
 )
 """Further variables that a container gets if its key service is a program."""
 
+AUTHORITY = "AWS_CA_BUNDLE_BYTES"
+"""The content of the file that `AWS_CA_BUNDLE` names, for a container."""
+
 OF_OBJECT_STORES = (
     *(*_OF_AWS, "AWS_ALLOW_HTTP", "GOOGLE_SERVICE_ACCOUNT_KEY"),
     *("AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_KEY"),
+    *(AUTHORITY, "AWS_DEFAULT_REGION", "AWS_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST"),
+    *("AWS_TIMEOUT", "AWS_SERVER_SIDE_ENCRYPTION", "AWS_SSE_KMS_KEY_ID", "AWS_DISABLE_BULK_DELETE"),
+    *("AZURE_STORAGE_ENDPOINT", "AZURE_ALLOW_HTTP", "AZURE_CREDENTIAL_TYPE"),
 )
 """Variables that a container gets for its scheduled backups."""
+
+
+def store_authority(environment: Credentials) -> str:
+    """Returns the certificates of an S3 server's private authority; empty if the environment names none.
+
+    Raises:
+        UsageError: their file cannot be read, or has none.
+    """
+    if not (path := environment.get("AWS_CA_BUNDLE", "").strip()):
+        return environment.get(AUTHORITY, "")
+    try:
+        text = Path(path).read_text("ascii", "ignore")
+    except OSError as error:
+        raise UsageError(f"AWS_CA_BUNDLE: {path}: {error.strerror}") from None
+    if "-----BEGIN CERTIFICATE-----" not in text:
+        raise UsageError(f"AWS_CA_BUNDLE: {path}: has no certificate in the format PEM")
+    return text
 
 
 def without_credentials(environment: Mapping[str, str]) -> dict[str, str]:

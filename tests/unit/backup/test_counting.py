@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import shutil
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,6 +19,7 @@ from quorumkit.errors import CorruptFileError, QuorumkitError
 from quorumkit.membership.start_check import check_start
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.key_files import key_files
+from quorumkit.model.recipients import EXAMPLE
 from quorumkit.model.seal import KeysSpec
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.node.sealing import seal_node
@@ -132,3 +134,45 @@ def test_restored_copy_with_a_folder_of_its_own_needs_no_command(node):
     original.unlink()
     for _ in range(2):
         assert [back_up(Path("moved/nodes/node1").absolute())] == kept()
+
+
+def test_restore_from_a_folder_takes_the_newest_backup_that_counts(node, capsys):
+    good = shutil.copy(back_up(node), ".")
+    (node / "password").unlink()
+    with pytest.MonkeyPatch.context() as earlier:
+        earlier.setattr("quorumkit.backup.snapshot.check_start", lambda *_, **__: None)
+        earlier.setattr(Outline, "fault", lambda self: None)
+        back_up(node)
+    assert run(["restore", "disk", "back", *KEY]) == 1
+    shutil.move(good, "disk")
+    assert run(["backup", "verify", "disk", *KEY]) == 1
+    assert run(["restore", "disk", "back", *KEY]) == 0
+    assert "trying the older" in capsys.readouterr().err
+    assert Path("back/nodes/node1/password").exists()
+
+
+def test_copy_that_has_outlived_its_original_is_not_passed_over(node, capsys):
+    original = back_up(node)
+    assert run(["restore", "disk", "second", *KEY]) == 0
+    assert "backup take-over second" in capsys.readouterr().err
+    apart = back_up(Path("second/nodes/node1").absolute()).parent
+    original.rename(original.with_name(f"bank-2020{original.name[9:]}"))
+    assert run(["restore", "disk", "third", *KEY]) == 2
+    assert apart.name in capsys.readouterr().err
+    assert run(["restore", str(apart), "third", *KEY]) == 0
+
+
+def test_example_key_is_refused_but_stops_no_node_that_has_it(node, capsys):
+    def put_example(path):
+        path.write_text(path.read_text().replace(str(IDENTITY.to_public()), EXAMPLE))
+
+    bank = NetworkDirectory(Path("bank"))
+    put_example(bank.spec)
+    with pytest.raises(QuorumkitError, match=r"backup\.recipients: that is the example"):
+        generate(bank, bank.read_spec(), bft_addresses(bank.read_spec()), silent)
+    put_example(node / "node.json")
+    generate(bank, bank.read_spec(), bft_addresses(bank.read_spec()), silent)
+    with pytest.raises(QuorumkitError, match="that is the example"):
+        back_up(node)
+    with pytest.raises(QuorumkitError, match="that is the example"):
+        seal_node(node, KeysSpec(seal=program_service(Path("service").absolute()), offline=EXAMPLE))

@@ -115,6 +115,22 @@ def test_ssh_keys_are_accepted(tmp_path: Path) -> None:
     assert read(path, with_key(key)) == FILES
 
 
+@pytest.mark.parametrize("between", ["\n", " \r\n# the deputy\r\n\r\n", " ", ", "])
+def test_each_key_of_one_value_opens_the_backup(tmp_path: Path, between: str) -> None:
+    keys = [tmp_path / "one", tmp_path / "two"]
+    for key in keys:
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)], check=True)
+        key.write_text(key.read_text().replace("\n", " \n"))
+    identity = pyrage.x25519.Identity.generate()
+    (tmp_path / "age").write_text(f"AGE-SECRET-KEY-PQ-1QQQ\n{identity}\n")
+    value = between.join([*(key.with_suffix(".pub").read_text().strip() for key in keys), str(identity.to_public())])
+    write(tmp_path / "backup", key_for_recipients([f"\ufeff{value}\n"]))
+    for key in (*keys, tmp_path / "age"):
+        assert read(tmp_path / "backup", with_key(key)) == FILES
+    with pytest.raises(UsageError, match="of a kind that works"):
+        key_for_recipients([f"{value}{between}ecdsa-sha2-nistp256 AAAAE2VjZHNh"])
+
+
 @pytest.mark.parametrize("text", ["age1foo", "ssh-ed25519 hello", "hello"])
 def test_invalid_public_key_is_refused(text: str) -> None:
     with pytest.raises(UsageError, match="is not a public key"):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import http.client
+import http.server
 import json
 import os
 import shutil
@@ -9,6 +11,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -16,10 +19,12 @@ import pyrage
 import pytest
 
 from quorumkit.backup import objects
+from quorumkit.backup.choice import Owner, newest_first
+from quorumkit.backup.contents import genesis_digest
 from quorumkit.backup.file import About, DecryptionKeys, key_for_recipients, write_encrypted
 from quorumkit.backup.job import make_scheduled_backup
 from quorumkit.backup.objects import Bucket, StoreError
-from quorumkit.backup.places import Series, backups_in, delete_old, delete_unfinished, newest
+from quorumkit.backup.places import Series, backups_in, delete_old, delete_unfinished
 from quorumkit.backup.restore import check_backup
 from quorumkit.cli.main import run
 from quorumkit.errors import CorruptFileError, UsageError
@@ -86,6 +91,10 @@ def node_in(tmp_path, to):
     network = network_in(tmp_path, to)
     shutil.copy(network.genesis, network.node("node1"))
     return network.node("node1").rename(tmp_path / "node")
+
+
+def newest(folder, nodes=()):
+    return next(newest_first(folder, Owner(nodes=tuple(nodes)), DecryptionKeys(list), print))
 
 
 def write(path, size=300_000):
@@ -200,7 +209,7 @@ def test_killed_upload_is_no_backup_and_the_next_one_deletes_it(bucket, store, t
 
 def test_store_that_refuses_is_named_with_its_reason(bucket, store, monkeypatch):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", READER)
-    with pytest.raises(StoreError, match=f"{bucket}.*AccessDenied") as caught:
+    with pytest.raises(StoreError, match=f"{bucket}: cannot write: .*AccessDenied") as caught:
         write(Bucket(str(bucket)) / "a.backup", 2_000_000)
     assert store.secret not in caught.value.message
     monkeypatch.delenv("AWS_ALLOW_HTTP")
@@ -214,6 +223,78 @@ def test_store_that_is_away_is_named_with_its_reason(bucket, monkeypatch):
         monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{closed.getsockname()[1]}")
         with pytest.raises(StoreError, match="Connection refused"):
             backups_in(Bucket(str(bucket)))
+
+
+@pytest.fixture
+def rules(bucket, store, monkeypatch):
+    """A list of functions that give a request's status of refusal, for rules of other stores in front of ours."""
+    found = []
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def answer(self):
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            if status := next(filter(None, (rule(self) for rule in found)), None):
+                self.send_error(status)
+                return
+            connection = http.client.HTTPConnection(store.endpoint.removeprefix("http://"))
+            connection.request(self.command, self.path, body, dict(self.headers))
+            response = connection.getresponse()
+            self.send_response_only(response.status)
+            for name, value in response.getheaders():
+                if name != "Transfer-Encoding":
+                    self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(response.read())
+            connection.close()
+
+        do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = answer
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
+        yield found
+        server.shutdown()
+
+
+def test_locked_bucket_gets_backups_after_an_interrupted_upload(bucket, rules, tmp_path):
+    rules.append(lambda request: request.command in ("DELETE", "POST") and 403)
+    rules.append(lambda request: request.command == "PUT" and "x-amz-checksum-sha256" not in request.headers and 400)
+    bank = network_in(tmp_path, bucket)
+    for series in (Series("bank", "node1", genesis_digest(bank)[:8]), Series("bank")):
+        bucket.put(f"{series.name_at(NIGHTS[0])}.parts/000001", b"piece")
+    assert "cannot delete" in make_scheduled_backup(bank.node("node1")).not_deleted
+    assert run(["backup", str(bank.path), "--output", str(bucket), "--recipient", RECIPIENT]) == 0
+    assert len(backups_in(bucket)) == 2
+
+
+def test_store_that_refuses_checksums_gets_backups(bucket, rules):
+    rules.append(lambda request: "x-amz-checksum-sha256" in request.headers and 400)
+    write(Bucket(str(bucket)) / OURS.name_at(NIGHTS[0]))
+    assert len(backups_in(bucket)) == 1
+
+
+def test_private_authority_is_asked_for_and_used(bucket, store, monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT_URL", store.tls_endpoint)
+    monkeypatch.delenv("AWS_CA_BUNDLE", raising=False)
+    with pytest.raises(StoreError, match=r"certificate is not accepted \(UnknownIssuer\); AWS_CA_BUNDLE"):
+        backups_in(Bucket(str(bucket)))
+    monkeypatch.setenv("AWS_CA_BUNDLE", str(store.authority))
+    assert backups_in(Bucket(str(bucket))) == []
+
+
+def test_variables_are_trimmed_or_refused(bucket, store, monkeypatch):
+    for name, value in store.environment.items():
+        monkeypatch.setenv(name, f"{value}\r\n")
+    assert backups_in(Bucket(str(bucket))) == []
+    for name, value in {
+        "AWS_ENDPOINT_URL": store.endpoint[7:],
+        "AWS_ACCESS_KEY_ID": "a\nb",
+        "AWS_CA_BUNDLE": "none",
+    }.items():
+        with monkeypatch.context() as wrong:
+            wrong.setenv(name, value)
+            with pytest.raises(UsageError, match=name):
+                Bucket(str(bucket))
 
 
 def test_lost_part_is_noticed(bucket, store, tmp_path, identity):

@@ -32,6 +32,10 @@ def test_backup_is_made_at_first_on_schedule_and_after_a_change():
     assert MADE.wants_backup(NIGHTLY, "keys", TWO - DAY), "the clock was set back"
 
 
+def test_schedule_may_be_a_name_of_cron():
+    assert BackupSpec(**SAMPLES["backup"], schedule="@daily").next_time(TWO) == TWO + 22 * HOUR
+
+
 def test_failed_backup_is_tried_again_at_least_every_quarter_of_an_hour():
     failed = replace(MADE, failure="full", failures=1, failed=TWO + HOUR)
     assert [failed.wants_backup(NIGHTLY, "keys", failed.failed + after) for after in (4, 5)] == [False, True]

@@ -12,8 +12,11 @@ from typing import Any
 from quorumkit.model.seal import own_credentials
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.compose.render import passed_variables, variable_groups
-from quorumkit.util.credentials import updated
+from quorumkit.util.credentials import AUTHORITY, store_authority, updated
 from quorumkit.util.key_services import for_container
+
+_MAX_VALUE = 120_000
+"""Linux starts no program with a variable of over 128 KiB, such as a bundle of all public authorities."""
 
 
 def held(spec: NetworkSpec, container: Mapping[str, Any]) -> dict[str, str]:
@@ -26,6 +29,8 @@ def renewed(spec: NetworkSpec, present: Mapping[str, str]) -> dict[str, str]:
     """Returns this command's credentials, and those of `present` that it lacks. Raises KeyServiceError."""
     own = own_credentials()
     offered = own | (for_container(own) if spec.keys else {})
+    if spec.backup and len(authority := store_authority(own)) < _MAX_VALUE:
+        offered[AUTHORITY] = authority
     return updated(present, {name: offered[name] for name in passed_variables(spec) if name in offered})
 
 

@@ -102,7 +102,7 @@ def test_containers_get_the_variables_of_object_stores_only_with_scheduled_backu
         ComposePlatform(directory, spec).write_files(network)
         return Project(directory, spec).read()["services"]["node1"].get("environment", {})
 
-    recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
+    recipient = "age1xwxvnc3ulzty5haccsdpd673ertkdwykyyng3ventlgy34caugys2j6c56"
     passed = environment("with", backup={"to": "s3://bucket/folder", "recipients": [recipient]})
     assert passed["AWS_SECRET_ACCESS_KEY"] is None
     assert "VAULT_TOKEN" not in passed
