@@ -146,10 +146,12 @@ backup:
   # -- Number of each node's backups to keep. Empty means 14.
   keep: null
   # -- Secret whose keys become the store's credentials, such as `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and
-  # `AWS_REGION`. `restore.from` uses it too, as it does the next two values.
+  # `AWS_REGION`. `restore.from` uses it too, as it does the next three values.
   existingSecret: ""
   # -- URL of an S3 server other than Amazon's, such as `https://s3.example:9000`.
   endpoint: ""
+  # -- Certificate of that server's private authority, in PEM: `--set-file backup.ca=ca.pem`.
+  ca: ""
   # -- Addresses of the store: a list of NetworkPolicy peers. Empty lets the pods reach the port of `backup.endpoint`, or
   # 443, anywhere.
   peers: []

@@ -8,7 +8,7 @@ import os
 import pyrage
 import pytest
 
-from support.compose_projects import docker, eventually, quorumkit
+from support.compose_projects import eventually, quorumkit, this_machine
 from support.key_services import needs_vault, running_vault
 from support.object_store import needs_weed, running_store
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.compose, pytest.mark.slow, needs_vault, needs_weed]
 
 
 def test_container_backs_up_without_a_stop_and_its_copy_takes_over(engine, tmp_path, monkeypatch):
-    host = docker("network", "inspect", "bridge", "--format", "{{(index .IPAM.Config 0).Gateway}}").strip()
+    host = this_machine()
     bank, identity = tmp_path / "bank", pyrage.x25519.Identity.generate()
     (tmp_path / "identity").write_text(str(identity))
     with running_store(tmp_path / "store", host) as store, running_vault(tmp_path, host) as vault:

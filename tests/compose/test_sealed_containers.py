@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from support.compose_projects import docker, quorumkit
+from support.compose_projects import docker, quorumkit, this_machine
 from support.key_services import Vault, files_with, needs_vault, running_vault, secrets_of
 from support.sealed_members import Run, replace_keys
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.compose, pytest.mark.slow, needs_vault]
 
 @pytest.fixture
 def vault(engine: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Vault]:
-    host = docker("network", "inspect", "bridge", "--format", "{{(index .IPAM.Config 0).Gateway}}").strip()
+    host = this_machine()
     with running_vault(tmp_path, host) as found:
         monkeypatch.setenv("VAULT_TOKEN", found.token)
         monkeypatch.setenv("VAULT_CACERT", str(found.authority))

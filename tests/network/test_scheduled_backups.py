@@ -236,3 +236,31 @@ def test_each_backup_of_a_busy_network_restores(tmp_path, key):
         with brought_up(tmp_path / file.stem, "--verify") as restored:
             assert clients_of(restored)[1].stored(contract["contractAddress"], contract) == 7
             restored.assert_invariants()
+
+
+@pytest.mark.slow
+def test_restart_during_a_slow_backup_leaves_it_whole(tmp_path, key):
+    with brought_up(tmp_path / "bank", "-n", "1", "--private") as network:
+        [client], parties = clients_of(network), keys_of(network)
+
+        def store_payloads(count):
+            for _ in range(count):
+                last = client.send(
+                    data=STORAGE.deploy_data(7) + os.urandom(30_000).hex(), gas=hex(3_000_000), privateFor=parties
+                )
+            return client.receipt(last)
+
+        contract = store_payloads(150)
+        assert (network.node(1) / "tm/payloads.sqlite").stat().st_size > 1 << 20, "a small store is copied at once"
+        (network.node(1) / "ballast").write_bytes(os.urandom(100 << 20))  # it is sent before the store
+        command = [*COMMAND, "backup", network.path, "--output", "-", "--recipient", key[1]]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as backup, (tmp_path / "backup").open("wb") as file:
+            file.write(backup.stdout.read(1 << 20))
+            store_payloads(50)
+            network.on_node("node restart", "node1")
+            shutil.copyfileobj(backup.stdout, file)
+        assert backup.returncode == 0
+    done("backup", "verify", tmp_path / "backup", "--identity", key[0])
+    done("restore", tmp_path / "backup", tmp_path / "back", "--identity", key[0])
+    with brought_up(tmp_path / "back", "--verify") as restored:
+        assert clients_of(restored)[0].stored(contract["contractAddress"], contract) == 7

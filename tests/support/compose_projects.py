@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import json
 import os
+import socket
 import subprocess
 import threading
 import urllib.request
@@ -12,6 +14,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+import psutil
+import pytest
 
 from quorumkit.model.node_record import NodeRecord, read_record
 from support import evidence
@@ -234,3 +239,12 @@ def by_name(answer: dict[str, Any]) -> Statuses:
 
 def complete(statuses: Statuses) -> bool:
     return all(node["state"] == "running" and node["peers"] == node["expected_peers"] for node in statuses.values())
+
+
+def this_machine() -> str:
+    """Returns the address at which containers reach the test's servers. A new Docker does not name its gateway."""
+    subnet = docker("network", "inspect", "bridge", "--format", "{{(index .IPAM.Config 0).Subnet}}").strip()
+    for each in (each for addresses in psutil.net_if_addrs().values() for each in addresses):
+        if each.family == socket.AF_INET and ipaddress.ip_address(each.address) in ipaddress.ip_network(subnet):
+            return each.address
+    return pytest.skip("Docker's bridge is not on this machine")

@@ -29,7 +29,7 @@ ENGINES = [(profile.kind, consensus) for profile in all_engine_profiles() for co
 
 ACCOUNT = "0x" + "aa" * 20
 JWT = {"issuer": "https://id.example", "jwks_url": "https://id.example/keys"}
-RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
+RECIPIENT = "age1xwxvnc3ulzty5haccsdpd673ertkdwykyyng3ventlgy34caugys2j6c56"
 
 SAMPLES: dict[str, Any] = {
     "backup": {"to": "s3://backups", "recipients": [RECIPIENT]},

@@ -198,7 +198,8 @@ def show_statuses(
     for status in statuses:
         if status.last_backup is not None:
             age = duration_words(max(0.0, time.time() - status.last_backup))
-            print_line(f"{label_of(status)}: the last scheduled backup is {age} old")
+            due = time.strftime("; the next is due at %Y-%m-%d %H:%M UTC", time.gmtime(status.next_backup))
+            print_line(f"{label_of(status)}: the last scheduled backup is {age} old{due if status.next_backup else ''}")
     show_problems(statuses, without=[DECISION_WAITS] if waiting else [])
     if any(_is_stuck(status) for status in statuses):
         print_line("if the missing validators are lost for good, the others can continue: quorumkit recover --help")

@@ -37,7 +37,6 @@ from quorumkit.util.tasks import poll
 TIMEOUT = 10.0
 """Seconds to wait for problems that may pass, such as a missing peer."""
 
-_STATE_FILE = "checked.json"
 _ANSWER_TIMEOUT = 5.0
 _RETRY_DELAY = 0.5
 _WATCH_INTERVAL = 2.0
@@ -105,7 +104,7 @@ class Checker:
     def __init__(self, network: OpenNetwork, transactions: Iterable[str] = ()) -> None:
         """`transactions` are the hashes of acknowledged transactions."""
         self._network = network
-        self._path = network.directory.state / _STATE_FILE
+        self._path = network.directory.last_check
         self._awaited = dict.fromkeys(transactions)
         self._found: int | None = 0 if self._awaited else None
         self._noted = self._read()

@@ -157,6 +157,9 @@ def _backups(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> Finding:
         return Finding("backups", "note", "none is known in this directory", advice)
     age = max(0.0, time.time() - made)
     text = f"the last one is {duration_words(age)} old"
+    if nodes.directory.last_backup.exists() and (path := nodes.directory.last_backup.read_text("utf-8", "replace")):
+        advice = "mount another disk there, or use an object store"
+        return Finding("backups", "note", f"{text}, but {path} is on the node's own disk", advice)
     return Finding("backups", "ok", text) if age < _BACKUP_DAYS * _DAY else Finding("backups", "note", text, advice)
 
 
