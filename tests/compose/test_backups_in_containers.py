@@ -33,7 +33,7 @@ def test_container_backs_up_without_a_stop_and_its_copy_takes_over(engine, tmp_p
         try:
             quorumkit("up", bank)
             [first] = eventually(lambda: store.objects("bank"), "the first backup", pause=1)
-            contract = quorumkit("console", "-d", bank, "--exec", "storage.deploy(7, []).address").out.strip()
+            contract = quorumkit("console", "-d", bank, "--exec", "storage.deploy(7, ['node1']).address").out.strip()
             by_hand = ("backup", bank, "--output", to, "--recipient", recipient)
             assert quorumkit(*by_hand, "--online", "--json").json["stopped"] == []
             (bank / "nodes/node1/tm/tm.key").unlink()
