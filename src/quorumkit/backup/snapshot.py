@@ -58,7 +58,7 @@ def rules_of(node: Path) -> BackupRules:
 @contextlib.contextmanager
 def snapshot_of(node: Path, *, with_chain: bool) -> Iterator[Snapshot]:
     """Takes a snapshot of the files that belong in a node's backup. For errors, see also `check_start`."""
-    check_start(node, chain=False, thorough=True)  # so that no long upload is in vain
+    check_start(node, chain=with_chain, thorough=True)  # so that no long upload is in vain
     rules, tree = rules_of(node), Tree(node, follows_links=True)
     with Snapshot(tree, lambda path: is_own(path, rules) or (with_chain and is_shared(path, rules))) as snapshot:
         yield snapshot

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import io
+import re
 from collections.abc import Callable, Mapping, MutableMapping
 from pathlib import Path
 from typing import Any
@@ -146,7 +147,8 @@ def load_spec(path: Path) -> Any:
         mark = getattr(error, "problem_mark", None)
         where = f" line {mark.line + 1}, column {mark.column + 1}:" if mark else ""
         problem = str(getattr(error, "problem", None) or error).splitlines()[0]
-        raise SpecError(f"{path}:{where} not valid YAML: {problem}", hint=_invisible_space(text)) from None
+        star = 'put a value that begins with * or @ in quotes: "*/30 * * * *"' if re.search(r": +[*@]", text) else None
+        raise SpecError(f"{path}:{where} not valid YAML: {problem}", hint=_invisible_space(text) or star) from None
     except UnreadableTextError as error:
         raise SpecError(error.message, hint=error.hint) from None
 
