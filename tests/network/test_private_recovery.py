@@ -182,17 +182,18 @@ def test_old_copy_refuses_reads_until_its_party_answers(network, tmp_path):
         for client, *request in (
             (node, "eth_call", {"to": contract, "data": STORAGE.get_data()}, "latest"),
             (node, "eth_call", {"to": missed, "data": STORAGE.get_data()}, "latest"),
+            (node, "eth_getCode", missed, "latest"),
             (node, "eth_getLogs", {"address": missed}),
             (node, "eth_getLogs", {"fromBlock": "0x0"}),
             (node, "eth_sendTransaction", {"from": node.account, "to": missed, "data": STORAGE.set_data(8)}),
             (group, "eth_blockNumber"),
             (group, "eth_getBlockByNumber", last["blockNumber"], False),
         ):
-            with pytest.raises(RpcError, match=r"this node may be behind: .* node3 .* has not answered"):
+            with pytest.raises(RpcError, match=r"the group of node2 and node3 is held .* which node3 sent"):
                 client(*request)
-        eventually(lambda: "contracts with node3 cannot be read" in private_violations(network), "the violation")
+        eventually(lambda: "node2 and node3 is held" in private_violations(network), "the violation")
         shown = network.run("status")
-        assert "private contracts may be behind: could not compare with node3" in shown.out + shown.err
+        assert "node2 and node3 is held" in shown.out + shown.err
     wait_for_value(network, missed, 7, 2)
     wait_for_value(network, contract, 43, 2)
     transact(network, 3, [2], to=contract, data=STORAGE.set_data(44))

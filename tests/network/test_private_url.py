@@ -90,7 +90,8 @@ def run_in(path, *command, **variables):
 def assert_only_markers_since(first_block, node):
     blocks = [node("eth_getBlockByNumber", hex(n), True) for n in range(first_block + 1, height_of(node) + 1)]
     transactions = [transaction for block in blocks for transaction in block["transactions"]]
-    assert {(each["to"], len(each["input"])) for each in transactions} == {(MARKER, 130)}
+    assert {each["to"] for each in transactions} == {MARKER}
+    assert {len(each["input"]) for each in transactions[1:]} == {130}  # the first may be the record of a new group
     assert {each["from"] for each in transactions} <= {node.account, node("quorumkit_markerAccount")["address"]}
 
 

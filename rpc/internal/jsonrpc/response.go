@@ -52,6 +52,10 @@ func (r *Request) Response(result any, err error) []byte {
 			err = ErrTimeout
 		}
 		rpcErr := &Error{Code: CodeServer, Message: err.Error()}
+		var withData interface{ ErrorData() any }
+		if errors.As(err, &withData) {
+			rpcErr.Data = withData.ErrorData()
+		}
 		errors.As(err, &rpcErr)
 		field, result = "error", rpcErr
 	}

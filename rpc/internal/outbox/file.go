@@ -89,7 +89,7 @@ func (f *file) rewrite(records iter.Seq[*record]) (err error) {
 	for r := range records {
 		writeLine(buffered, r)
 	}
-	if err = buffered.Flush(); err == nil {
+	if err = errors.Join(buffered.Flush(), out.Sync()); err == nil { // or a power cut could leave an empty file
 		err = os.Rename(out.Name(), f.path)
 	}
 	if err != nil {

@@ -55,6 +55,14 @@ func (o *Outbox) markerKey(ctx context.Context) (*markerKey, error) {
 	return key, nil
 }
 
+// MarkerAccount returns the marker account, once the node has asked for its key.
+func (o *Outbox) MarkerAccount() (account common.Address, ok bool) {
+	if key := o.markers.key.Load(); key != nil {
+		return key.address, true
+	}
+	return account, false
+}
+
 // markerLacks returns "role" or "ether" if the marker account cannot send for want of it, and otherwise "".
 func (o *Outbox) markerLacks(ctx context.Context, account common.Address) (string, error) {
 	if o.Roles.Missing(ctx, account, permissions.Call{To: new(common.Address)}) != nil {
@@ -125,7 +133,7 @@ func (o *Outbox) describeMarkerAccount(*jsonrpc.Request) (methods.Handler, error
 
 // keyFor returns the marker account's key if a parcel is to be sent from it. A client's own draft never gets the key.
 func (o *Outbox) keyFor(p *parcel) *markerKey {
-	if key := o.markers.key.Load(); key != nil && p.Alias != nil && p.from == key.address {
+	if key := o.markers.key.Load(); key != nil && (p.Alias != nil || p.IsOwn) && p.from == key.address {
 		return key
 	}
 	return nil

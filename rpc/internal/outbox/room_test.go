@@ -76,13 +76,13 @@ func TestFullQueueRefusesOnlyTransactionsWithAGap(t *testing.T) {
 // A private transaction takes a while from its reservation to geth, as its payload is delivered first.
 func TestRoomIsReservedWhileAPayloadIsDelivered(t *testing.T) {
 	n := newNode(t, Settings{Pool: Limits{Pending: 1}, FreeGas: true})
-	n.Send(t.Context(), &Draft{Signed: transfer(aliceKey, 0), Deliver: func(ctx context.Context, _ uint64) ([]byte, error) {
+	n.Send(t.Context(), &Draft{Signed: transfer(aliceKey, 0), Deliver: func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 2*roomInterval)
 		defer cancel()
 		if _, err := n.Send(ctx, &Draft{Signed: transfer(bobKey, 0)}); err == nil {
 			t.Error("the room was taken twice")
 		}
-		return nil, errors.New("a party is away")
+		return errors.New("a party is away")
 	}})
 	n.send(transfer(bobKey, 0))
 }

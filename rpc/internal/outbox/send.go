@@ -28,10 +28,13 @@ type Draft struct {
 	Fields map[string]json.RawMessage // as for eth_sendTransaction
 	// Password unlocks the account for this transaction, as for personal_sendTransaction.
 	Password *string
-	// Deliver, if it is set, gives a private payload to its parties once all checks have passed. For a draft with fields it
-	// returns the transaction's data, and is called again if the transaction gets another nonce.
-	Deliver func(ctx context.Context, nonce uint64) (data []byte, err error)
-	Alias   *Alias
+	// Deliver, if it is set, gives a private payload to its parties once all checks have passed. It runs before a nonce is taken,
+	// so a party that is away delays no other transaction.
+	Deliver func(ctx context.Context) error
+	// Data, if it is set, returns the data for a draft with fields. It is called again if the transaction gets another nonce.
+	Data  func(ctx context.Context, nonce uint64) ([]byte, error)
+	IsOwn bool // the node sends it for itself
+	Alias *Alias
 }
 
 func (d *Draft) hasNonce() bool {
@@ -83,7 +86,7 @@ func (o *Outbox) sendAll(ctx context.Context, parcels []*parcel) {
 			p.err = o.signAndSend(ctx, p)
 		} else if p.err = o.admit(ctx, p, submit); p.err == nil {
 			if p.Deliver != nil {
-				_, p.err = p.Deliver(ctx, p.tx.Nonce())
+				p.err = p.Deliver(ctx)
 			}
 			if p.err == nil {
 				group = append(group, p)

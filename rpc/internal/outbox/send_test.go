@@ -113,9 +113,9 @@ func TestPayloadIsNotDeliveredForARefusedTransaction(t *testing.T) {
 	o.Roles = permissions.Start(t.Context(), o.geth, common.Address{1})
 	refuses := func(d Draft, expected string) {
 		t.Helper()
-		d.Deliver = func(context.Context, uint64) ([]byte, error) {
+		d.Deliver = func(context.Context) error {
 			t.Error("delivered in spite of:", expected)
-			return nil, nil
+			return nil
 		}
 		if _, err := o.Send(t.Context(), &d); err == nil || !strings.Contains(err.Error(), expected) {
 			t.Error(expected, err)

@@ -30,6 +30,11 @@ func (o *Outbox) signAndSend(ctx context.Context, p *parcel) (err error) {
 		return err
 	}
 	defer o.release(1)
+	if p.Deliver != nil {
+		if err := p.Deliver(ctx); err != nil {
+			return err
+		}
+	}
 
 	// From here on a payload may have reached its parties, and other transactions count on the nonce.
 	ctx, cancel := detach(ctx)
@@ -59,7 +64,7 @@ func (o *Outbox) signAndSend(ctx context.Context, p *parcel) (err error) {
 
 // sendInTurn calls send with the account's next nonce.
 //
-// The nonce is part of a payload, which takes a while to reach the parties. So prepare is called at once
+// The nonce can be part of a payload, which takes a while to reach the parties. So prepare is called at once
 // with the expected nonce, and only the calls of send wait for each other.
 func (o *Outbox) sendInTurn(ctx context.Context, account common.Address, prepare, send func(nonce uint64) error) error {
 	pendingNonce := func() (uint64, error) { return o.NextNonce(ctx, account) }
@@ -125,8 +130,8 @@ func (o *Outbox) fill(ctx context.Context, fields map[string]json.RawMessage) (*
 
 func (o *Outbox) sign(ctx context.Context, p *parcel, fields map[string]json.RawMessage, nonce uint64) (*types.Transaction, error) {
 	fields["nonce"], _ = json.Marshal(hexutil.Uint64(nonce))
-	if p.Deliver != nil {
-		data, err := p.Deliver(ctx, nonce)
+	if p.Data != nil {
+		data, err := p.Data(ctx, nonce)
 		if err != nil {
 			return nil, err
 		}

@@ -3,7 +3,6 @@ package private
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"iter"
 	"maps"
 	"slices"
@@ -48,23 +47,19 @@ type agreement struct {
 
 	markerAccounts string // see Settings
 
-	mu        sync.RWMutex // guards the fields below; taken before the ledger's lock
-	claims    map[common.Address]map[string]*claim
-	pending   map[*claim]bool // not compared yet
-	differing map[*claim]bool
-	next      uint64                             // no pending claim is about an earlier block
-	unknown   map[string]map[common.Address]bool // by party, the contracts in its claims that this node does not have
-	unsent    map[common.Address]bool            // contracts whose latest digest the other parties do not have
-	held      map[common.Address]bool            // such contracts that wait for the payloads of a party
-	wake      chan struct{}                      // of sendDigests
-	recovery  recovery
+	mu           sync.RWMutex // guards the fields below; taken before the ledger's lock
+	claims       map[common.Address]map[string]*claim
+	pending      map[*claim]bool // not compared yet
+	differing    map[*claim]bool
+	next         uint64                                  // no pending claim is about an earlier block
+	unknown      map[string]map[common.Address]bool      // by party, the contracts in its claims that this node does not have
+	unsent       map[common.Address]bool                 // contracts whose latest digest the other parties do not have
+	held         map[common.Address]bool                 // such contracts that wait for the payloads of a party
+	inHeldGroups map[common.Hash]map[common.Address]bool // such contracts whose groups are held
+	wake         chan struct{}                           // of sendDigests
+	recovery     recovery
 
 	shared *sharedDigests // nil unless the transaction manager has all digests but the unsent ones; only sendDigests uses it
-}
-
-// checker is the part of the agreement that guards reads and writes of contracts.
-type checker interface {
-	check(contracts ...common.Address) error
 }
 
 func newAgreement(l *ledger, manager *tm.Client) *agreement {
@@ -73,6 +68,7 @@ func newAgreement(l *ledger, manager *tm.Client) *agreement {
 		claims: map[common.Address]map[string]*claim{}, unknown: map[string]map[common.Address]bool{},
 		pending: map[*claim]bool{}, differing: map[*claim]bool{}, held: map[common.Address]bool{},
 		unsent: map[common.Address]bool{}, wake: make(chan struct{}, 1), recovery: newRecovery(),
+		inHeldGroups: map[common.Hash]map[common.Address]bool{},
 	}
 }
 
@@ -89,6 +85,13 @@ func (a *agreement) blockRan(changed []common.Address) {
 	for _, contract := range changed {
 		a.changed(contract)
 	}
+	for group, contracts := range a.inHeldGroups {
+		if a.holds[group].At == 0 {
+			maps.Copy(a.unsent, contracts)
+			delete(a.inHeldGroups, group)
+			wake(a.wake)
+		}
+	}
 	a.compare()
 }
 
@@ -98,9 +101,7 @@ func (a *agreement) undone(after uint64, changed []common.Address) {
 	a.lockAll()
 	defer a.unlockAll()
 	for _, contract := range changed {
-		if _, exists := a.contracts[contract]; exists {
-			a.changed(contract)
-		}
+		a.changed(contract)
 	}
 	a.next = 0
 	a.recovery.rewinds++
@@ -122,7 +123,7 @@ func (a *agreement) allStopped() []Stopped {
 	return a.stopped(maps.Keys(a.differing))
 }
 
-// changed schedules sending the digest of a contract that this node has. The caller holds the locks.
+// changed schedules sending the digest of a contract. The caller holds the locks.
 func (a *agreement) changed(contract common.Address) {
 	for party := range a.claims[contract] {
 		delete(a.unknown[party], contract)
@@ -178,25 +179,6 @@ func (a *agreement) receiveDigests(ctx context.Context) {
 	}
 }
 
-// check fails if this node may be behind with one of these contracts, or if another party has a different state of one.
-func (a *agreement) check(contracts ...common.Address) error {
-	if err := a.awaitCurrent(contracts...); err != nil {
-		return err
-	}
-	a.rLockAll()
-	defer a.rUnlockAll()
-	for _, contract := range contracts {
-		if found := a.stopped(maps.Values(a.claims[contract])); len(found) > 0 {
-			return fmt.Errorf("private contract %v is stopped: its state at block %d differs from that of party %s",
-				contract, found[0].Block, a.manager.Describe(found[0].Party))
-		}
-		if err := a.checkComplete(a.contracts[contract]); err != nil && a.isParty(contract) {
-			return fmt.Errorf("private contract %v: %w", contract, err)
-		}
-	}
-	return nil
-}
-
 // The caller of the following methods holds the locks.
 
 // addClaim stores a digest of another party. It returns false if there is no room for it.
@@ -236,10 +218,12 @@ func (a *agreement) compare() {
 	for claim := range pending {
 		var own []byte
 		var err error
-		if claim.block <= a.head.Number {
+		_, isHeld := a.holdOf(claim.contract, claim.block)
+		isDue := claim.block <= a.head.Number && !isHeld
+		if isDue {
 			own, err = readAt(a.store.db, key(digestKey, claim.contract[:]), claim.block)
 		}
-		if claim.block > a.head.Number || err != nil {
+		if !isDue || err != nil {
 			a.pending[claim], a.next = true, min(a.next, claim.block)
 			continue
 		}

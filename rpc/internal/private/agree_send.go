@@ -37,7 +37,7 @@ func (a *agreement) loadShared(directory string) error {
 // saveShared stores the sharedDigests after run has returned. Undone blocks may have removed contracts, whose digests the next
 // start withdraws only if it finds nothing stored.
 func (a *agreement) saveShared() error {
-	if a.shared == nil || a.recovery.rewinds > 0 {
+	if a.shared == nil || a.recovery.rewinds > 0 || len(a.inHeldGroups) > 0 {
 		return nil
 	}
 	unsent := slices.Concat(a.shared.Unsent, slices.Collect(maps.Keys(a.unsent)), slices.Collect(maps.Keys(a.held)))
@@ -100,7 +100,7 @@ func (a *agreement) sendDigests(ctx context.Context) {
 			continue
 		}
 		a.rLockAll()
-		isCurrent, startClock := a.recovery.isCurrent(), a.recovery.startClock
+		isCurrent, startClock := a.recovery.isCurrent() && a.head.Number >= a.head.Scanned, a.recovery.startClock
 		a.rUnlockAll()
 		if a.sendUnsent(ctx) && isCurrent && a.shared == nil {
 			if numbers, err := a.manager.WithdrawDigests(ctx, startClock); err == nil {
@@ -141,9 +141,24 @@ func (a *agreement) takeUnsent() ([]tm.Digest, error) {
 	defer a.unlockAll()
 	r := &a.recovery
 	var digests []tm.Digest
+	if a.head.Number < a.head.Scanned { // blocks are running again, and a later one may overrule them
+		return nil, nil
+	}
 	for contract := range a.unsent {
-		parties := a.contracts[contract]
-		if !r.isCurrentWith(parties) {
+		parties, exists := a.contracts[contract]
+		if former := a.directory.undone[contract]; !exists && len(former) > 1 {
+			digests = append(digests, tm.Digest{Contract: contract, Parties: former})
+		}
+		group := partiesHash(parties)
+		if a.holds[group].At != 0 { // only a part of its last block may have run
+			if a.inHeldGroups[group] == nil {
+				a.inHeldGroups[group] = map[common.Address]bool{}
+			}
+			a.inHeldGroups[group][contract] = true
+			delete(a.unsent, contract)
+			continue
+		}
+		if isComplete := a.synced && a.registry.standing(group).isFinal(); exists && !isComplete && !r.isCurrentWith(parties) {
 			a.held[contract] = true
 			delete(a.unsent, contract)
 			continue

@@ -5,8 +5,9 @@
 // state of this package over the public state of the node's geth.
 //
 // A [Node] has one part for each subject. The [Executor] runs blocks and writes the ledger, which all others only read. The
-// agreement compares digests with the other parties. The [Reader] answers questions, the [Sender] checks and seals this
-// node's transactions, and [Changes] plans changes of parties and hands contracts over.
+// agreement compares digests with the other parties. The [Reader] answers the questions that the [Gate] lets through, the
+// [Sender] checks and delivers this node's transactions, [Changes] plans changes of parties, and the [Keeper] makes the decisions
+// that the parties put on the chain.
 package private
 
 import (
@@ -34,9 +35,12 @@ type Settings struct {
 	RulesContract common.Address
 	// IdleTime returns the present time while the chain makes no blocks. It may be nil.
 	IdleTime func() (seconds uint64, ok bool)
+
+	// Publish sends the records and announcements.
+	Publish Publisher
 }
 
-// Transaction is a private transaction, as sealed in its payload.
+// Transaction is a private transaction, as its payload has it.
 type Transaction struct {
 	From    common.Address
 	Nonce   uint64
@@ -44,7 +48,7 @@ type Transaction struct {
 	Data    []byte
 	Gas     uint64
 	Parties []string // keys of all parties in their transaction managers, sorted
-	Version int      // of the payload, which selects the rules of execution; set by Seal
+	Version int      // of the payload, which selects the rules of execution; set by Prepare
 
 	// The following fields need payload version 2.
 
@@ -55,11 +59,17 @@ type Transaction struct {
 	Message    bool     // To is an account: the data is delivered, and nothing runs
 	Mandatory  []string // parties that cannot be removed from the contracts that the transaction creates
 
-	ChainID *big.Int // if set, Seal refuses the transaction unless its parties have this chain id
+	ChainID  *big.Int // if set, Prepare refuses the transaction unless its parties have this chain id
+	HasNonce bool     // the client has chosen Nonce
+
+	// The following fields need payload version 4.
+	Seen      uint64 // the transaction reads only those contracts with more parties that had these parties after this block
+	storedKey []byte // proves that Data is what a transaction from /storeraw was signed for
 
 	Raw bool // the payload is bare data, so only Data is set; see Reader.Payload
 
 	Overrides   Overrides // of a call
+	IsTrial     bool      // the call only estimates what a transaction would do
 	AtBlockTime bool      // a call that names its block runs at that block's time, even while the chain makes no blocks
 }
 
@@ -83,16 +93,18 @@ type Receipt struct {
 	Status      uint64
 	GasUsed     uint64
 	Logs        []*types.Log
-	Reason      string // why the transaction failed; parties appear as keys, see tm.Client.WithNames
-	Revert      []byte // data that the contract reverted with
-	Signed      []byte `rlp:"optional"` // Transaction.Signed, if it used its nonce
+	Reason      string      // why the transaction failed; parties appear as keys, see tm.Client.WithNames
+	Revert      []byte      // data that the contract reverted with
+	Signed      []byte      `rlp:"optional"` // Transaction.Signed, if it used its nonce
+	Group       common.Hash `rlp:"optional"` // hash of the parties, if the marker has their tag
+	FirstLog    uint        `rlp:"optional"` // number of the public logs and of that group's logs before it in the block
 }
 
 // Block is a block whose private transactions have run.
 type Block struct {
 	Number   uint64
 	Hash     common.Hash
-	Logs     []*types.Log // with the hashes of their markers; see LogsFor
+	Logs     []*types.Log // with the hashes of their markers; see LogsOn
 	Receipts []*Receipt
 	Removed  bool // the block was undone, as the chain or a payload changed
 }
@@ -108,6 +120,20 @@ type Status struct {
 	// lacks and has run the chain, and again while it runs many blocks for a second time.
 	Syncing bool `json:"syncing"`
 	Recovery
+	Reason    string     `json:"reason"` // for which the gate refuses some requests, if any
+	Held      []Hold     `json:"held"`
+	NotFinal  []NotFinal `json:"notFinal"`
+	Lacking   []Lacking  `json:"lacking"`
+	Incidents []Incident `json:"incidents"`
+	Failing   []string   `json:"failing"` // changes of parties and votes that keep failing
+}
+
+// Lacking is a member that has not confirmed some of this node's payloads.
+type Lacking struct {
+	Party    string `json:"party"`
+	Name     string `json:"name"`
+	Payloads int    `json:"payloads"`
+	Since    int64  `json:"since"`
 }
 
 // Stopped is a contract whose state differs between this node and another party.

@@ -10,69 +10,69 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 )
 
-// applyChange changes the parties of contracts, at the end of the block with a proposal's last approval.
-func (x *Executor) applyChange(ctx context.Context, found *results, address common.Address, block uint64) error {
-	state := found.state
-	opened, err := state.account(address)
+// applyChange changes the parties of contracts, at the end of the block with the last approval of a proposal without a tag.
+func (r *blockRun) applyChange(address common.Address) error {
+	opened, err := r.state.account(address)
+	if err != nil || opened == nil || !opened.isProposal() { // it may have been displaced
+		return err
+	}
+	p, err := r.state.proposal(opened)
 	if err != nil {
 		return err
 	}
-	p, err := state.proposal(opened)
+	if refusal, err := r.registry.checkUntagged(r.state, p); refusal != nil || err != nil || p.isTagged {
+		return err
+	}
+	identity, err := r.manager.Identity(r.ctx)
 	if err != nil {
 		return err
 	}
-	identity, err := x.manager.Identity(ctx)
-	if err != nil {
-		return err
-	}
-	incoming := &takeover{handover: handover{proposal: p, address: address, block: block}, manager: x.manager, identity: identity}
+	incoming := &takeover{handover: handover{proposal: p, address: address, block: r.block.number()}, manager: r.manager, identity: identity}
 	if p.isExtension {
-		return incoming.applyExtension(ctx, found)
+		return incoming.applyExtension(r.ctx, r.results)
 	}
-	isApplied, remains := false, overlaps(identity.Keys, p.after())
-	if p.isImport() {
-		if exists, err := state.hasAny(p.Contracts); err != nil {
-			return err
-		} else if exists {
-			state.setSlot(address, effectSlot, void)
-		}
-	} else if overlaps(identity.Keys, p.Before) {
-		refusal, err := state.canApply(p)
-		switch {
-		case err != nil:
-			return err
-		case refusal == nil:
-			var left []byte
-			if overlaps(identity.Keys, p.absent()) && !remains {
-				left = address[:]
-			} else if !remains {
-				left = []byte{1}
-			}
-			if err := state.apply(p, left); err != nil {
-				return err
-			}
-			if p.movesGroup() {
-				nonces, err := state.nonces(p.groupBefore())
-				if err := errors.Join(err, state.moveGroup(p, address, identity.Keys, nonces)); err != nil {
-					return err
-				}
-			}
-			isApplied = true
-			state.setSlot(address, effectSlot, applied)
-		case !errors.Is(refusal, errNotPrivate): // a party that has lost a contract cannot tell
-			state.setSlot(address, effectSlot, void)
-		}
-	}
-	if !remains || len(p.joining()) == 0 {
-		return nil
+	isApplied, err := r.state.applyOwnCopy(p, address, identity.Keys)
+	if err != nil || !overlaps(identity.Keys, p.after()) || len(p.joining()) == 0 {
+		return err
 	}
 	// The state that was handed over is final, also for a present party: that party may have lost earlier payloads that
 	// the remaining parties never had.
-	awaited, err := incoming.run(ctx, state)
+	awaited, err := incoming.run(r.ctx, r.state)
 	if !isApplied {
-		found.missing = append(found.missing, awaited...)
+		r.missing = append(r.missing, awaited...)
 	}
 	return err
+}
+
+// applyOwnCopy applies a change to the contracts that a node with these keys has, or finds that it is void.
+func (s *privateState) applyOwnCopy(p *proposal, address common.Address, own []string) (isApplied bool, _ error) {
+	if p.isImport() {
+		exists, err := s.hasAny(p.Contracts)
+		if exists {
+			s.setEffect(p, address, void)
+		}
+		return false, err
+	} else if !overlaps(own, p.Before) {
+		return false, nil
+	}
+	if refusal, err := s.canApply(p); refusal != nil || err != nil {
+		if !errors.Is(refusal, errNotPrivate) { // a party that has lost a contract cannot tell
+			s.setEffect(p, address, void)
+		}
+		return false, err
+	}
+	var left []byte
+	if remains := overlaps(own, p.after()); !remains && overlaps(own, p.absent()) {
+		left = address[:]
+	} else if !remains {
+		left = []byte{1}
+	}
+	s.setEffect(p, address, applied)
+	if err := s.apply(p, left); err != nil || !p.movesGroup() {
+		return true, err
+	}
+	nonces, err := s.nonces(p.groupBefore())
+	return true, errors.Join(err, s.moveGroup(p, address, own, nonces))
 }
 
 // applyExtension is applyChange for version 1.
@@ -174,7 +174,7 @@ func (s *privateState) object(p *proposal, address common.Address) error {
 		contract.Parties = s.addGroup(p.Before)
 		s.setAccount(a, *contract)
 		s.setFlag(key(leftKey, a[:]), false)
-		s.setSlot(address, effectSlot, void)
+		s.setEffect(p, address, void)
 		if p.movesGroup() {
 			s.setGroup(p.groupBefore())
 		}

@@ -15,25 +15,22 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// block is a block of the chain with the private transactions that this node has payloads for.
+// block is a block of the chain with the payloads and decisions that this node has for it.
 type block struct {
-	header   *types.Header
-	hash     common.Hash
-	private  []privateTransaction
-	missing  [][]byte                    // hashes of the other payloads
-	unopened []common.Address            // senders of the markers with those payloads
-	aliases  map[common.Hash]common.Hash // hashes of transactions, by their markedHash
-	size     int                         // bytes of the block and the payloads
+	header     *types.Header
+	hash       common.Hash
+	candidates []*candidate
+	decisions  []*decided
+	size       int // bytes of the block and the payloads
 }
 
 func (b *block) number() uint64 { return b.header.Number.Uint64() }
 
 type privateTransaction struct {
 	Transaction
-	sender string // key of the party that sealed it
+	sender string // key of the party that sent it
 	marker common.Hash
 	index  int
-	isVoid bool // the payload does not belong to the marker: nothing runs
 }
 
 // receipt returns the receipt of the transaction before it has run: failed, without a reason.
@@ -43,9 +40,17 @@ func (t *privateTransaction) receipt() *Receipt {
 
 // candidate is a transaction whose data may be the hash of a payload.
 type candidate struct {
-	block *block
-	index int
-	tx    *types.Transaction
+	block   *block
+	index   int
+	at      position
+	tx      *types.Transaction
+	account common.Address // that sent it
+	payload *tm.Payload    // nil if this node has none
+}
+
+// step returns the transaction as a step of a group.
+func (c candidate) step(group common.Hash) waiting {
+	return waiting{At: c.at, Groups: []common.Hash{group}, Transaction: c.tx.Hash(), Account: c.account}
 }
 
 func (c candidate) isMarker() bool {
@@ -73,7 +78,7 @@ func (c *chain) fetch(ctx context.Context, numbers []uint64) ([]*block, error) {
 		return nil, err
 	}
 	blocks := make([]*block, len(numbers))
-	var candidates []candidate
+	var candidates []*candidate
 	for i, number := range numbers {
 		var whole types.Block
 		if err := rlp.DecodeBytes(raw[i], &whole); err != nil {
@@ -82,73 +87,71 @@ func (c *chain) fetch(ctx context.Context, numbers []uint64) ([]*block, error) {
 		if whole.NumberU64() != number {
 			return nil, fmt.Errorf("block %d: geth answered block %d", number, whole.NumberU64())
 		}
-		blocks[i] = &block{header: whole.Header(), hash: whole.Hash(), size: len(raw[i]), aliases: map[common.Hash]common.Hash{}}
+		b := &block{header: whole.Header(), hash: whole.Hash(), size: len(raw[i])}
 		for index, tx := range whole.Transactions() {
-			if len(tx.Data()) != tm.HashBytes {
-				continue
-			}
-			candidates = append(candidates, candidate{blocks[i], index, tx})
-			if alias, ok := markedHash(tx); ok {
-				blocks[i].aliases[alias] = tx.Hash()
+			if err := c.add(ctx, &candidate{block: b, index: index, at: positionOf(number, index), tx: tx}); err != nil {
+				return nil, fmt.Errorf("transaction %v: %w", tx.Hash(), err)
 			}
 		}
+		blocks[i], candidates = b, append(candidates, b.candidates...)
 	}
 	return blocks, c.addPayloads(ctx, candidates)
 }
 
-// addPayloads adds the candidates' payloads to their blocks.
-func (c *chain) addPayloads(ctx context.Context, candidates []candidate) error {
-	if len(candidates) == 0 {
+// maxRecordBytes is enough for a network of 900 members. A validator can put far longer transactions into a block.
+const maxRecordBytes = 128 << 10
+
+// add adds a transaction to its block if it may be a marker, or has a decision of this node's.
+func (c *chain) add(ctx context.Context, each *candidate) (err error) {
+	b, data := each.block, each.tx.Data()
+	mayBeRecord := each.isMarker() && len(data) > tm.HashBytes && len(data) <= maxRecordBytes
+	if len(data) != tm.HashBytes && !mayBeRecord {
 		return nil
 	}
+	if each.account, err = types.Sender(types.LatestSigner(c.ChainConfig()), each.tx); err != nil || !mayBeRecord {
+		b.candidates = append(b.candidates, each)
+		return err
+	}
+	found, err := c.manager.OpenRecord(ctx, data)
+	if found == nil {
+		return err
+	}
+	identity, err := c.manager.Identity(ctx)
+	if m := c.decodeMotion(found.Content, found.Parties); m != nil && err == nil {
+		own := without(m.Parties, without(m.Parties, identity.Keys...)...)
+		b.decisions = append(b.decisions, &decided{*m, found.Signers, found.Secret, own, each.at, each.tx.Hash(), each.account})
+	}
+	return err
+}
+
+// addPayloads gives the candidates their payloads.
+func (c *chain) addPayloads(ctx context.Context, candidates []*candidate) error {
 	names := make([][]byte, len(candidates))
 	for i, each := range candidates {
 		names[i] = each.name()
 	}
 	payloads, err := c.manager.Payloads(ctx, names)
-	if err != nil {
-		return err
+	for i, payload := range payloads {
+		if candidates[i].payload = payload; payload != nil {
+			candidates[i].block.size += len(payload.Payload)
+		}
 	}
-	signer := types.LatestSigner(c.ChainConfig())
-	for i, each := range candidates {
-		if payloads[i] == nil {
-			each.block.missing = append(each.block.missing, each.tx.Data())
-			if !each.isMarker() && each.tx.Protected() { // a public transaction whose data has the length of a hash
-				continue
-			}
-		}
-		sender, err := types.Sender(signer, each.tx)
-		if err != nil {
-			return fmt.Errorf("transaction %v: %w", each.tx.Hash(), err)
-		}
-		if payloads[i] == nil {
-			each.block.unopened = append(each.block.unopened, sender)
-			continue
-		}
-		each.block.size += len(payloads[i].Payload)
-		found := privateTransaction{sender: payloads[i].Sender, marker: each.tx.Hash(), index: each.index}
-		if t := each.transaction(sender, payloads[i]); t != nil {
-			found.Transaction = *t
-		} else if each.isMarker() {
-			found.From, found.To, found.isVoid = sender, &MarkerAddress, true
-		} else {
-			continue // a public transaction
-		}
-		each.block.private = append(each.block.private, found)
-	}
-	return nil
+	return err
 }
 
-// transaction returns the private transaction that a public one stands for, or nil if the payload does not belong to it, as
-// with a copy of another account's marker. All parties decide this alike.
-func (c candidate) transaction(sender common.Address, found *tm.Sealed) *Transaction {
-	var t *Transaction
-	if c.isMarker() {
-		t = decode(found.Payload)
-	} else {
-		t = decodeStored(c.tx, sender, found)
+// untagged returns the private transaction of versions 1 to 3 that a public one stands for. It returns nil if the payload is
+// missing or does not belong to it, as with a copy of another account's marker. All parties decide this alike.
+func (c candidate) untagged() (t *Transaction) {
+	switch {
+	case c.payload == nil || c.payload.Proven:
+		return nil
+	case c.isMarker():
+		t = decode(c.payload.Payload)
+	default:
+		t = decodeStored(c.tx, c.account, c.payload)
 	}
-	if t == nil || t.From != sender || t.Nonce != c.tx.Nonce() || !isSet(t.Parties) || !slices.Contains(t.Parties, found.Sender) {
+	if t == nil || t.Version >= version4 || t.From != c.account || t.Nonce != c.tx.Nonce() || !isSet(t.Parties) ||
+		!slices.Contains(t.Parties, c.payload.Sender) {
 		return nil
 	}
 	return t

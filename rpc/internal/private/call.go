@@ -20,7 +20,7 @@ func (r *Reader) Call(ctx context.Context, t *Transaction, block uint64) (*Resul
 
 // TraceCall is Call with a tracer, which may be nil.
 func (r *Reader) TraceCall(ctx context.Context, t *Transaction, block uint64, tracer *tracing.Hooks) (*Result, error) {
-	// Whether a proposal or a vote has an effect depends on the party that sends it, which Seal checks.
+	// Whether a proposal or a vote has an effect depends on the party that sends it, which Prepare checks.
 	if t.Message || r.proposalAt(t.To) != nil || t.To == nil && decodeProposal(t.Data, nil) != nil {
 		return &Result{GasUsed: params.TxGas}, nil
 	}
@@ -30,7 +30,7 @@ func (r *Reader) TraceCall(ctx context.Context, t *Transaction, block uint64, tr
 	}
 	defer done()
 	call := *t
-	call.Version, call.Parties = latestVersion, union(t.Parties)
+	call.Version, call.Parties = version3, union(t.Parties) // a call changes nothing, so it may read groups that are not final
 	if call.To != nil {
 		contract, err := state.account(*call.To)
 		if err == nil && contract != nil {
@@ -47,12 +47,8 @@ func (r *Reader) TraceCall(ctx context.Context, t *Transaction, block uint64, tr
 		return nil, err
 	}
 	result := &Result{GasUsed: ran.UsedGas}
-	for address, contract := range guard.view.visible {
-		if contract != nil {
-			if err := r.agreement.check(address); err != nil {
-				return nil, err
-			}
-		}
+	if err := r.judgeReads(guard, block); err != nil {
+		return nil, err
 	}
 	if result.Err = r.manager.ErrorWithNames(cmp.Or(guard.conflict(), guard.refusal)); result.Err == nil {
 		result.Return, result.Err, result.Revert = ran.Return(), ran.Err, ran.Revert()
@@ -60,13 +56,23 @@ func (r *Reader) TraceCall(ctx context.Context, t *Transaction, block uint64, tr
 	return result, nil
 }
 
+// judgeReads applies the gate to the contracts that a call has used, which are known only afterwards.
+func (r *Reader) judgeReads(g *guard, block uint64) error {
+	wider, isHeld := r.currentHolds().first(block, g.view.tx.Parties)
+	var used []common.Address
+	for address, contract := range g.view.visible {
+		if contract != nil {
+			used = append(used, address)
+		} else if isHeld && !g.view.tx.IsTrial && g.mayHideContract(address) {
+			return r.agreement.errHeld(wider)
+		}
+	}
+	return r.agreement.Judge(block, Scope{Addresses: used})
+}
+
 // Trace runs the private transactions of a block again, with the tracers that are given by their markers' hashes. A tracer
 // is not called for a transaction that runs no code: a message, a proposal, a vote, or one that was refused at the start.
 func (r *Reader) Trace(ctx context.Context, block uint64, tracers map[common.Hash]*tracing.Hooks) error {
-	config, err := r.chain.chainConfig()
-	if err != nil {
-		return err
-	}
 	state, done, err := r.at(block)
 	if err != nil {
 		return err
@@ -76,12 +82,10 @@ func (r *Reader) Trace(ctx context.Context, block uint64, tracers map[common.Has
 	if err != nil {
 		return err
 	}
-	found, machine := newResults(newState(state.from, block-1)), r.chain.newMachine(ctx, config, blocks[0].header)
-	remaining := maps.Clone(tracers)
-	for _, t := range blocks[0].private {
-		machine.tracer = remaining[t.marker]
-		delete(remaining, t.marker)
-		if _, err := machine.transaction(ctx, found, t); err != nil || len(remaining) == 0 {
+	run := r.newRun(ctx, r.chain, state.from, blocks[0])
+	run.tracers = maps.Clone(tracers)
+	for _, c := range blocks[0].candidates {
+		if err := run.runCandidate(c); err != nil || len(run.tracers) == 0 {
 			return err
 		}
 	}

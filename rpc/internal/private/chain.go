@@ -1,6 +1,7 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -20,6 +21,8 @@ import (
 type chain struct {
 	geth          *rpc.Client
 	manager       *tm.Client
+	registry      *registry
+	genesis       atomic.Pointer[common.Hash]        // set before the first block runs
 	rulesContract common.Address                     // see Settings
 	idleTime      func() (uint64, bool)              // see Settings
 	config        atomic.Pointer[params.ChainConfig] // set before the first block runs
@@ -28,6 +31,9 @@ type chain struct {
 
 // ChainConfig returns the chain's rules, or nil while the executor is starting.
 func (c *chain) ChainConfig() *params.ChainConfig { return c.config.Load() }
+
+// id returns the bytes by which a decision names this chain.
+func (c *chain) id() [8]byte { return [8]byte(cmp.Or(c.genesis.Load(), new(common.Hash))[:]) }
 
 // height returns the number of geth's latest block.
 func (c *chain) height(ctx context.Context) (uint64, error) {
@@ -46,7 +52,7 @@ func (c *chain) chainConfig() (*params.ChainConfig, error) {
 func (c *chain) newMachine(ctx context.Context, config *params.ChainConfig, header *types.Header) *machine {
 	return &machine{
 		geth: c.geth, config: config, header: header, public: newPublic(ctx, c.geth, header.Hash()),
-		rulesContract: c.rulesContract,
+		rulesContract: c.rulesContract, registry: c.registry,
 	}
 }
 

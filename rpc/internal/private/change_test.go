@@ -117,7 +117,7 @@ func TestMemberMustApproveItsRemoval(t *testing.T) {
 	if err != nil || !bytes.Equal(result.Return, word(11)) {
 		t.Errorf("C does not keep its state: %+v %v", result, err)
 	}
-	_, err = c.Seal(t.Context(), &Transaction{To: &first}, "", ab)
+	_, err = c.deliverNow(t.Context(), &Transaction{To: &first}, "", ab)
 	n.wantError(err, "no longer a party")
 
 	// C comes back, and loses the slots that were cleared meanwhile.
@@ -139,7 +139,7 @@ func TestMemberCannotBeDeclaredAbsent(t *testing.T) {
 	p := &proposal{Contracts: []common.Address{contract}, Before: abc, Leave: []departure{{Party: "C", Absent: true}}}
 	_, address := n.force(a, 0, Transaction{Data: p.encode(), Parties: abc})
 	n.commit(a, b)
-	_, err := b.Seal(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
+	_, err := b.deliverNow(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
 	n.wantError(err, "removes C without its approval")
 }
 
@@ -152,13 +152,13 @@ func TestSignedProposalIsCheckedLikeAnyOther(t *testing.T) {
 	}
 	n.edit("B", func(m *fakeManager) { m.hasLeft = false }, a)
 	raw, _ := n.signFor(ab, n.founded(ab).FirstNonce, nil, plan.Data)
-	_, err = a.Seal(t.Context(), &Transaction{From: n.account(0), Signed: raw}, "", ab)
+	_, err = a.deliverNow(t.Context(), &Transaction{From: n.account(0), Signed: raw}, "", ab)
 	n.wantError(err, "without its approval")
 	stored := types.MustSignNewTx(n.keys[0], types.HomesteadSigner{}, &types.LegacyTx{Data: make([]byte, 64), Gas: 1e6})
-	n.wantError(a.SealStored(t.Context(), stored, &Transaction{Data: plan.Data}, "", ab), "without its approval")
+	n.wantError(a.DeliverStored(t.Context(), stored, &Transaction{Data: plan.Data}, "", ab), "without its approval")
 
 	unknown := n.account(1)
-	_, err = a.Seal(t.Context(), &Transaction{From: n.account(0), To: &unknown, Data: ExtensionVote(true), Message: true}, "", ab)
+	_, err = a.deliverNow(t.Context(), &Transaction{From: n.account(0), To: &unknown, Data: ExtensionVote(true), Message: true}, "", ab)
 	n.wantError(err, "no party change")
 	if !a.DecidesOnParties(&Transaction{Data: plan.Data}) || a.DecidesOnParties(&Transaction{To: &contract, Data: ExtensionVote(true)}) {
 		t.Error("only proposals, and transactions to them, decide on parties")
@@ -198,7 +198,7 @@ func TestDepartedPartiesAreRemovedAndReplaced(t *testing.T) {
 	n.edit("B", hasLeft)
 	n.edit("C", hasLeft, a, d)
 	n.wantContract(a, contract, ContractBlocked, abc...)
-	_, err := a.Seal(t.Context(), &Transaction{To: &contract}, "", abc)
+	_, err := a.deliverNow(t.Context(), &Transaction{To: &contract}, "", abc)
 	n.wantError(err, "remove or replace")
 	_, err = a.PlanChange(t.Context(), removing("B", contract))
 	n.wantError(err, "C cannot approve")
@@ -257,7 +257,7 @@ func TestMandatoryPartyCanOnlyBeReplaced(t *testing.T) {
 	n := newNetwork(t, "A", "B", "C")
 	nodes := n.nodes("A", "B", "C")
 	a, b, c := nodes["A"], nodes["B"], nodes["C"]
-	_, err := a.Seal(t.Context(), &Transaction{Data: box, Mandatory: []string{"C"}}, "", ab)
+	_, err := a.deliverNow(t.Context(), &Transaction{Data: box, Mandatory: []string{"C"}}, "", ab)
 	n.wantError(err, "must be parties")
 	_, contract := n.force(a, 0, Transaction{Data: factory, Parties: ab, Mandatory: []string{"B"}})
 	n.force(a, 0, Transaction{To: &contract, Parties: ab})
@@ -331,7 +331,7 @@ func TestChangeWarnsOfLinkedContractsAndKeepsThePast(t *testing.T) {
 }
 
 func TestHandoverEndsWhenSilentWitnessLeaves(t *testing.T) {
-	n, a, b, c, contract := contractOfAAndB(t, latestVersion)
+	n, a, b, c, contract := contractOfAAndB(t, version3)
 	address, _ := n.propose(a, adding("C", contract))
 	n.commit(a, b, c)
 	n.vote(b, 1, address, ExtensionVote(true))
@@ -362,16 +362,16 @@ func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
 	n.commit(b, c)
 	// The block of the handover may run once more, and the contract is gone meanwhile.
 	n.until("C has the contract's state", func() bool {
-		value, _ := c.Storage(contract, common.BytesToHash(word(1)), c.Block())
+		value, _ := c.servedStorage(contract, common.BytesToHash(word(1)), c.Block())
 		return value == common.BytesToHash(word(11))
 	})
 }
 
 func TestCallAtOldPrivateURLNamesTheNewOne(t *testing.T) {
-	n, a, b, c, contract := contractOfAAndB(t, latestVersion)
+	n, a, b, c, contract := contractOfAAndB(t, version3)
 	nodes := map[string]*Node{"A": a, "B": b, "C": c}
 	call := func() error {
-		_, err := a.Seal(t.Context(), &Transaction{To: &contract, GroupChain: true}, "", []string{"B"})
+		_, err := a.deliverNow(t.Context(), &Transaction{To: &contract, GroupChain: true}, "", []string{"B"})
 		return err
 	}
 	n.change(nodes, "A", adding("C", contract))

@@ -1,6 +1,7 @@
 package private
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"maps"
@@ -13,48 +14,84 @@ import (
 
 // results collects the effects of a block's private transactions.
 type results struct {
-	state    *privateState
-	gas      map[common.Hash]uint64 // used by the transactions of the same parties
-	approved []common.Address       // party changes that got their last approval
-	receipts []*Receipt
-	missing  [][]byte // payload hashes that the transaction manager did not know
+	state      *privateState
+	gas        map[common.Hash]uint64 // used by the transactions of the same parties
+	approved   []common.Address       // party changes without tags that got their last approval
+	receipts   []*Receipt
+	missing    [][]byte         // payload hashes that the transaction manager did not know
+	unopenedBy []common.Address // senders of the markers that this node cannot place
+	executed   []executed
+	waiting    []waiting
+	groups     *registry
+	list       *markerList // of a checkpoint, which must be stored before the block can run
+
+	isRelevant   bool // the block has to run again after it is undone, even if it has no receipt
+	hasApprovals bool // a change of any version got its last approval
 }
 
-func newResults(state *privateState) *results {
-	return &results{state: state, gas: map[common.Hash]uint64{}}
+// executed is a transaction that has run.
+type executed struct {
+	*privateTransaction
+	receipt *Receipt
 }
 
-// commit writes a block's results and the new head together, and returns the digests of all contracts that have changed.
-// Without sync a crash may lose them, and the block then runs again.
-func (s *store) commit(to head, time uint64, r *results, sync bool) (map[common.Address]common.Hash, error) {
-	batch := s.db.NewBatch()
+func newResults(state *privateState, groups *registry) *results {
+	return &results{state: state, groups: groups, gas: map[common.Hash]uint64{}}
+}
+
+// commit writes a block's results and the head together. It returns the block's record, and the contracts that have changed.
+// before is the earlier record if the results add to it. Without sync a crash may lose them, and the block then runs again.
+func (s *store) commit(to head, b *block, r *results, before *record, sync bool) (*record, []common.Address, error) {
+	batch, at := s.db.NewBatch(), b.number()
 	defer batch.Close()
-	digests, err := s.addDigests(batch, r.state)
+	contracts, err := s.addDigests(batch, r.state)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	changed := slices.Sorted(maps.Keys(r.state.changes))
-	stored := record{Hash: to.Hash, Time: time, Receipts: r.receipts, Changed: make([][]byte, len(changed))}
-	for i, key := range changed {
-		stored.Changed[i] = []byte(key)
-		batch.Set(versioned([]byte(key), to.Number), r.state.changes[key], nil)
+	stored := &record{Hash: b.hash, Time: b.header.Time, Receipts: r.receipts, Waiting: r.waiting}
+	for key, value := range r.state.changes {
+		stored.Changed = append(stored.Changed, []byte(key))
+		batch.Set(versioned([]byte(key), at), value, nil)
 	}
+	if before != nil {
+		stored.Changed = append(stored.Changed, before.Changed...)
+		deleteWaiting(batch, before.Waiting)
+	}
+	slices.SortFunc(stored.Changed, bytes.Compare)
+	stored.Changed = slices.CompactFunc(stored.Changed, bytes.Equal)
+	saveWaiting(batch, r.waiting)
 	r.state.saveCodesAndGroups(batch)
-	for _, receipt := range r.receipts {
-		batch.Set(key(markerKey, receipt.Transaction[:]), number(to.Number), nil)
-	}
-	for _, payload := range r.missing {
-		batch.Set(missing(payload, to.Number), nil, nil)
-	}
-	if len(r.receipts) > 0 {
-		if err := save(batch, key(blockKey, number(to.Number)), stored, nil); err != nil {
-			return nil, err
+	r.index(batch, at)
+	if len(r.receipts) > 0 || len(r.waiting) > 0 || r.isRelevant || before != nil && len(before.Waiting) > 0 {
+		if err := save(batch, key(blockKey, number(at)), stored, nil); err != nil {
+			return nil, nil, err
 		}
-		batch.Set(key(relevantKey, number(to.Number)), nil, nil)
-		indexLogs(batch, to.Number, r.receipts)
+		batch.Set(key(relevantKey, number(at)), nil, nil)
+		indexLogs(batch, at, r.receipts)
+		saveIndexed(batch, to.Number)
 	}
 	save(batch, key(headKey), to, nil)
-	return digests, batch.Commit(&pebble.WriteOptions{Sync: sync})
+	return stored, contracts, batch.Commit(&pebble.WriteOptions{Sync: sync})
+}
+
+// index writes the keys that lead from markers and payloads to their block.
+func (r *results) index(batch *pebble.Batch, block uint64) {
+	for _, receipt := range r.receipts {
+		batch.Set(key(markerKey, receipt.Transaction[:]), number(block), nil)
+	}
+	for _, e := range r.executed {
+		if e.Version < version4 {
+			indexUntagged(batch, partiesHash(e.Parties), block, e.receipt)
+		}
+	}
+	for _, payload := range r.missing {
+		batch.Set(missing(payload, block), nil, nil)
+	}
+}
+
+// saveIndexed notes that the indexes which earlier releases lack are complete up to a block.
+func saveIndexed(batch *pebble.Batch, block uint64) error {
+	return errors.Join(save(batch, key(indexedKey), block, nil), save(batch, key(untaggedUntilKey), block, nil))
 }
 
 func (s *privateState) saveCodesAndGroups(batch *pebble.Batch) {
@@ -66,36 +103,33 @@ func (s *privateState) saveCodesAndGroups(batch *pebble.Batch) {
 	}
 }
 
-// addDigests updates the sums of changed contracts, and adds their digests to the changes.
-func (s *store) addDigests(batch *pebble.Batch, after *privateState) (map[common.Address]common.Hash, error) {
+// addDigests updates the sums of changed contracts, adds their digests to the changes, and returns these contracts.
+func (s *store) addDigests(batch *pebble.Batch, after *privateState) ([]common.Address, error) {
 	sums := map[common.Address]*sum{}
 	for changed, value := range after.changes {
 		if !isContractKey([]byte(changed)) {
 			continue
 		}
-		contract, part := contractOf([]byte(changed))
-		total := sums[contract]
-		if total == nil {
-			var err error
-			if total, err = loadSum(s.db, contract); err != nil {
-				return nil, err
-			}
-			sums[contract] = total
-		}
-		before, err := readAt(s.db, []byte(changed), after.block)
+		before, err := readAt(s.db, []byte(changed), after.block+1) // a part of the block may be stored already
 		if err != nil {
 			return nil, err
+		} else if bytes.Equal(before, value) {
+			continue
 		}
-		total.replace(part, before, value)
+		contract, part := contractOf([]byte(changed))
+		if sums[contract] == nil {
+			if sums[contract], err = loadSum(s.db, contract); err != nil {
+				return nil, err
+			}
+		}
+		sums[contract].replace(part, before, value)
 	}
-	digests := make(map[common.Address]common.Hash, len(sums))
 	for contract, total := range sums {
 		digest := total.digest(contract)
-		digests[contract] = digest
 		after.changes[string(key(digestKey, contract[:]))] = digest[:]
 		batch.Set(key(sumKey, contract[:]), total.encode(), nil)
 	}
-	return digests, nil
+	return slices.Collect(maps.Keys(sums)), nil
 }
 
 // maxUndoneKeys is about the number of keys that one batch deletes, which bounds the memory for undoing many blocks.
@@ -146,6 +180,7 @@ func (s *store) undoAtOnce(from, to head, isNewChain bool, touched map[common.Ad
 		for _, receipt := range undone.Receipts {
 			batch.Delete(key(markerKey, receipt.Transaction[:]), nil)
 		}
+		deleteWaiting(batch, undone.Waiting)
 		return true, batch.Delete(at, nil)
 	})
 	for contract := range touched {
@@ -160,7 +195,7 @@ func (s *store) undoAtOnce(from, to head, isNewChain bool, touched map[common.Ad
 		to.Scanned = block
 		err = errors.Join(err, batch.DeleteRange(key(relevantKey, number(block+1)), upperBound(key(relevantKey)), nil))
 	}
-	if err = errors.Join(err, save(batch, key(headKey), to, nil), save(batch, key(indexedKey), block, nil)); err == nil {
+	if err = errors.Join(err, save(batch, key(headKey), to, nil), s.lowerIndexed(batch, block)); err == nil {
 		err = batch.Commit(pebble.Sync)
 	}
 	if err != nil {
@@ -174,16 +209,14 @@ func missing(payload []byte, block uint64) []byte {
 	return key(missingKey, payload[:32], number(block))
 }
 
-// arrived marks the blocks that lacked a payload as relevant, and returns the first of them, or 0.
-func (s *store) arrived(batch *pebble.Batch, payload []byte) (first uint64, err error) {
+// arrived marks the blocks that lacked a payload as relevant, and returns them.
+func (s *store) arrived(batch *pebble.Batch, payload []byte) (blocks []uint64, err error) {
 	err = each(s.db, key(missingKey, payload[:32]), nil, func(at, _ []byte) (bool, error) {
 		block := at[len(at)-8:]
-		if first == 0 {
-			first = binary.BigEndian.Uint64(block)
-		}
-		return true, errors.Join(batch.Delete(at, nil), batch.Set(key(relevantKey, block), nil, nil))
+		blocks = append(blocks, binary.BigEndian.Uint64(block))
+		return true, batch.Set(key(relevantKey, block), nil, nil)
 	})
-	return first, err
+	return blocks, err
 }
 
 // next returns the next block to run.
@@ -214,4 +247,16 @@ func (s *store) records(from uint64, visit func(block uint64, found *record) (bo
 		}
 	}
 	return errors.Join(err, found.Close())
+}
+
+// lowerIndexed makes the marks of the indexes end at a block, unless they end before it.
+func (s *store) lowerIndexed(batch *pebble.Batch, block uint64) error {
+	for _, kind := range []byte{indexedKey, untaggedUntilKey} {
+		var last uint64
+		if _, err := s.load(key(kind), &last); err != nil {
+			return err
+		}
+		save(batch, key(kind), min(last, block), nil)
+	}
+	return nil
 }

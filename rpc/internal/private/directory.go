@@ -10,13 +10,16 @@ type directory struct {
 	extensions map[common.Address]*proposal // accounts that are party changes, not contracts
 	left       map[common.Address]bool      // contracts that this node was removed from
 	groups     map[common.Hash][]string     // sets of parties, by their hash
+	sizes      map[common.Hash]int          // their contracts, without proposals and those that this node has left
+	undone     map[common.Address][]string  // parties of the contracts that no longer exist, whose digests must be withdrawn
 }
 
 // directory reads the directory from the store.
 func (s *store) directory() (directory, error) {
 	d := directory{
 		contracts: map[common.Address][]string{}, extensions: map[common.Address]*proposal{},
-		left: map[common.Address]bool{}, groups: map[common.Hash][]string{},
+		left: map[common.Address]bool{}, groups: map[common.Hash][]string{}, sizes: map[common.Hash]int{},
+		undone: map[common.Address][]string{},
 	}
 	latest := newState(s.db, ^uint64(0))
 	err := eachAt(s.db, key(accountKey), latest.block, func(key, _ []byte) error {
@@ -32,12 +35,17 @@ func (d *directory) update(state *privateState, address common.Address) error {
 	if err != nil {
 		return err
 	}
+	if before := d.contracts[address]; before != nil && d.extensions[address] == nil && !d.left[address] {
+		d.sizes[partiesHash(before)]--
+		d.undone[address] = before
+	}
+	delete(d.contracts, address)
+	delete(d.extensions, address)
+	delete(d.left, address)
 	if found == nil {
-		delete(d.contracts, address)
-		delete(d.extensions, address)
-		delete(d.left, address)
 		return nil
 	}
+	delete(d.undone, address)
 	parties := d.groups[found.Parties]
 	if parties == nil {
 		if parties, err = state.parties(found.Parties); err != nil {
@@ -51,8 +59,10 @@ func (d *directory) update(state *privateState, address common.Address) error {
 		return err
 	}
 	left, err := state.has(key(leftKey, address[:]))
-	if delete(d.left, address); left {
+	if left {
 		d.left[address] = true
+	} else {
+		d.sizes[found.Parties]++
 	}
 	return err
 }

@@ -1,10 +1,9 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -20,11 +19,23 @@ import (
 // refuse the same transactions. A block that is full of markers has enough for 94,000 gas each.
 const privateGasFactor = 4
 
+// errStartOver says that the executor has gone back, so that the blocks which it has fetched are not the next.
+var errStartOver = errors.New("earlier blocks run again")
+
 // runBlock runs the private transactions of a block, and commits their results atomically. With isLatest it syncs them to
 // the disk.
 func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error {
+	x.running.Lock()
+	defer x.running.Unlock()
+	from := x.head
+	if err := x.learn(b); err != nil || x.head != from {
+		return cmp.Or(err, errStartOver)
+	}
+	if len(b.decisions) > 0 {
+		defer x.onDecision()
+	}
 	to := head{Number: b.number(), Hash: b.hash, Scanned: max(b.number(), x.head.Scanned)}
-	if len(b.private) == 0 && len(b.missing) == 0 {
+	if len(b.candidates) == 0 && len(x.registry.stepsIn(b.number())) == 0 {
 		x.lock.Lock()
 		x.setHead(to, b.header)
 		x.publish(Block{Number: to.Number, Hash: to.Hash}) // subscribers also wait for its public logs
@@ -32,66 +43,67 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 		x.agreement.blockRan(nil)
 		return x.saveHead()
 	}
-	if err := x.unopened.add(b.unopened); err != nil {
+	r := x.newRun(ctx, x.chain, x.store.db, b)
+	if err := r.run(); err != nil {
 		return err
 	}
-	found := newResults(newState(x.store.db, b.number()-1))
-	found.missing = b.missing
-	for alias, hash := range b.aliases {
-		found.state.setAlias(alias, hash)
+	if r.list != nil {
+		return cmp.Or(x.enforceList(r.list), errStartOver)
 	}
-	machine := x.chain.newMachine(ctx, x.chain.ChainConfig(), b.header)
-	for _, t := range b.private {
-		receipt, err := machine.transaction(ctx, found, t)
-		if err != nil {
-			return err
-		}
-		found.receipts = append(found.receipts, receipt)
+	if err := x.unopened.add(r.unopenedBy); err != nil {
+		return err
 	}
-	for _, change := range found.approved {
-		if err := x.applyChange(ctx, found, change, b.number()); err != nil {
+	if b.number() > from.Scanned {
+		if err := x.noteLeftOut(r, new(record)); err != nil {
 			return err
 		}
 	}
-	digests, err := x.store.commit(to, b.header.Time, found, isLatest)
+	return x.commit(r, to, nil, isLatest)
+}
+
+// commit stores the results of a block and makes them visible. before has the block's earlier results, if these add to them.
+func (x *Executor) commit(r *blockRun, to head, before *record, sync bool) error {
+	stored, changed, err := x.store.commit(to, r.block, r.results, before, sync)
 	if err != nil {
 		return err
 	}
-	changed := slices.Collect(maps.Keys(digests))
-	if err := x.moveTo(to, b, found, changed); err != nil {
-		return err
+	if err := x.moveTo(to, r, stored, before, changed); err != nil {
+		return fatal{err} // the store is ahead of the cache
 	}
 	x.agreement.blockRan(changed)
-	if len(found.approved) > 0 {
-		x.onApproved()
+	if r.hasApprovals || before != nil {
+		x.onDecision()
 	}
 	return nil
 }
 
 // moveTo makes the committed results of a block visible.
-func (x *Executor) moveTo(to head, b *block, found *results, changed []common.Address) error {
+func (x *Executor) moveTo(to head, r *blockRun, stored, before *record, changed []common.Address) error {
 	x.lock.Lock()
 	defer x.lock.Unlock()
 	for _, contract := range changed {
-		if found.state.changes[string(key(accountKey, contract[:]))] != nil {
-			if err := x.directory.update(found.state, contract); err != nil {
+		if _, isChanged := r.state.changes[string(key(accountKey, contract[:]))]; isChanged {
+			if err := x.directory.update(r.state, contract); err != nil {
 				return err
 			}
 		}
 	}
-	x.setHead(to, b.header)
-	ran := record{Hash: b.hash, Time: b.header.Time, Receipts: found.receipts}
-	x.publish(ran.block(b.number(), false))
+	if before != nil {
+		x.setHead(to, x.chain.latest.Load())
+		x.publish(Block{Number: to.Number, Hash: to.Hash}) // subscribers that were held back go on by themselves
+		return x.loadHolds()
+	}
+	x.setHead(to, r.block.header)
+	x.publish(stored.block(to.Number, false))
+	if len(stored.Waiting) > 0 {
+		return x.loadHolds()
+	}
 	return nil
 }
 
 // transaction runs a private transaction and adds its changes to the results.
 func (m *machine) transaction(ctx context.Context, found *results, t privateTransaction) (*Receipt, error) {
 	receipt := t.receipt()
-	if t.isVoid {
-		receipt.Reason = "the payload is not valid for this sender and nonce: sign the transaction as eth_fillTransaction returns it"
-		return receipt, nil
-	}
 	if t.Signed != nil {
 		if refusal, err := found.state.admitSigned(&t, m.config.ChainID); refusal != nil || err != nil {
 			return receipt.fail(refusal), err
@@ -130,6 +142,9 @@ func (m *machine) transaction(ctx context.Context, found *results, t privateTran
 		return receipt, nil
 	}
 	state, result, err := m.run(ctx, found.state, &t.Transaction, t.marker, t.index)
+	if err == nil && m.check != nil {
+		err = m.check(state)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -14,6 +15,10 @@ import (
 // firstLog is the index of a block's first private log. Public logs count from 0, so the indexes do not overlap.
 const firstLog = 1 << 20
 
+// firstTaggedLog returns the index of a tagged transaction's first log. It depends on no other transaction, as those of other
+// groups may run later. The gas of a transaction pays for fewer than 2^16 logs.
+func firstTaggedLog(transaction uint) uint { return 2*firstLog + transaction<<16 }
+
 // syncedWithin is the number of blocks that may still have to run when a node ends syncing. Requests wait for them.
 const syncedWithin = 20
 
@@ -23,42 +28,23 @@ type Executor struct {
 	chain      *chain
 	geth       *rpc.Client
 	manager    *tm.Client
-	agreement  observer
-	onApproved func() // called after a block in which a change of parties got its last approval
-	path       string // of the store
+	agreement  *agreement // must be called without the ledger's lock
+	onDecision func()     // called after a block that may make a decision or a handover due
+	path       string     // of the store
+	always     []string   // see Settings
 
-	arrived  *uint64       // cursor of the arrivals; only follow uses this and the next two fields
-	arriving chan arrivals // the answer to the open request for arrivals, if any
-	saved    time.Time     // when the head was last saved
+	// Only follow uses these fields.
+	arrived     *uint64       // cursor of the arrivals
+	arriving    chan arrivals // the answer to the open request for arrivals, if any
+	saved       time.Time     // when the head was last saved
+	compared    time.Time     // when the parties were last asked for missing payloads
+	resumeFrom  uint64        // first block whose waiting steps may be able to run, or 0
+	served      uint64        // see noteServed
+	alwaysSince uint64        // see loadAlwaysSince
 
 	// The ledger's lock guards these fields too.
-	present     uint64 // geth's latest block
-	synced      bool   // see Status.Syncing
 	rerunFrom   uint64 // first block to run again, or 0
-	problem     error
-	moved       chan struct{} // closed when the head moves, or syncing ends
 	subscribers map[chan Block]bool
-}
-
-// observer is the part of the agreement that the executor reports to and asks. The caller must not hold the ledger's lock.
-type observer interface {
-	blockRan(changed []common.Address)
-	undone(after uint64, changed []common.Address)
-	allStopped() []Stopped
-	recoveryStatus() Recovery
-}
-
-// Status returns the executor's progress and problems.
-func (x *Executor) Status() Status {
-	status := Status{Recovery: x.agreement.recoveryStatus(), Stopped: x.agreement.allStopped()}
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	status.Block, status.Head, status.Syncing = x.head.Number, x.present, !x.synced
-	status.Contracts = len(x.contracts) - len(x.extensions)
-	if x.problem != nil {
-		status.Problem = x.problem.Error()
-	}
-	return status
 }
 
 // setProblem records why no block runs.
@@ -75,13 +61,6 @@ func (x *Executor) IsSyncing() bool {
 	return !x.synced
 }
 
-// IsCurrent reports whether the node has run all blocks that it has seen, and so knows all its contracts.
-func (x *Executor) IsCurrent() bool {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	return x.synced && x.head.Number >= x.present
-}
-
 // endSyncing is called while the node has the payloads of all members that answer. It ends syncing if the chain has run too.
 func (x *Executor) endSyncing(ctx context.Context) {
 	if !x.IsSyncing() {
@@ -94,27 +73,17 @@ func (x *Executor) endSyncing(ctx context.Context) {
 	x.wakeWaiters()
 }
 
-// wakeWaiters makes the callers of Wait look again. The caller holds the lock.
-func (x *Executor) wakeWaiters() {
-	close(x.moved)
-	x.moved = make(chan struct{})
-}
-
 // Wait returns once the block has run and the node is not syncing.
 func (x *Executor) Wait(ctx context.Context, block uint64) error {
-	for {
+	hasRun := func() bool {
 		x.lock.RLock()
-		hasRun, moved := x.synced && x.head.Number >= block, x.moved
-		x.lock.RUnlock()
-		if hasRun {
-			return nil
-		}
-		select {
-		case <-moved:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+		defer x.lock.RUnlock()
+		return x.hasRun(block)
 	}
+	if !x.await(ctx, hasRun) {
+		return ctx.Err()
+	}
+	return nil
 }
 
 // Blocks returns the blocks that run from now on, until ctx ends. Blocks are dropped while the receiver is 1,024 behind.
@@ -132,8 +101,12 @@ func (x *Executor) Blocks(ctx context.Context) <-chan Block {
 	return blocks
 }
 
-// publish sends a block to the subscribers. The caller holds the lock.
+// publish sends a block to the subscribers, with those of its results that can change. The caller holds the lock.
 func (x *Executor) publish(b Block) {
+	b = b.with(func(receipt *Receipt) bool {
+		return len(x.subscribers) > 0 && len(receipt.Logs) > 0 &&
+			!x.registry.standing(cmp.Or(receipt.Group, partiesHash(x.contracts[receipt.Logs[0].Address]))).isFinal()
+	})
 	for subscriber := range x.subscribers {
 		select {
 		case subscriber <- b:
@@ -152,6 +125,11 @@ func (x *Executor) setHead(to head, latest *types.Header) {
 
 // rollBack undoes the blocks after the given one.
 func (x *Executor) rollBack(block uint64, isNewChain bool) error {
+	if isNewChain {
+		if err := x.forgetDecisions(block); err != nil {
+			return fatal{err} // the registry may differ from the store
+		}
+	}
 	changed, err := x.undo(block, isNewChain)
 	if err == nil {
 		x.agreement.undone(block, changed)
@@ -186,6 +164,9 @@ func (x *Executor) undo(block uint64, isNewChain bool) ([]common.Address, error)
 		if err := x.directory.update(state, contract); err != nil {
 			return nil, fatal{err} // the cache is ahead of the store
 		}
+	}
+	if err := x.loadHolds(); err != nil {
+		return nil, fatal{err}
 	}
 	for _, each := range undone {
 		x.publish(each)

@@ -53,11 +53,11 @@ func TestOnlyPartiesHaveContract(t *testing.T) {
 		if receipt.Status != 1 || len(receipt.Logs) != 1 || receipt.Logs[0].Index != firstLog || receipt.Block != block {
 			t.Errorf("%+v", receipt)
 		}
-		value, err := x.Storage(contract, common.BytesToHash(word(7)), block)
+		value, err := x.servedStorage(contract, common.BytesToHash(word(7)), block)
 		if err != nil || !bytes.Equal(value[:], word(42)) {
 			t.Error(value, err)
 		}
-		if value, err = x.Storage(contract, common.BytesToHash(word(7)), block-1); err != nil || value != (common.Hash{}) {
+		if value, err = x.servedStorage(contract, common.BytesToHash(word(7)), block-1); err != nil || value != (common.Hash{}) {
 			t.Error("the block before", value, err)
 		}
 		result, err := x.Call(context.Background(), &Transaction{To: &contract, Data: word(7), Gas: 1e6}, block)
@@ -68,7 +68,7 @@ func TestOnlyPartiesHaveContract(t *testing.T) {
 	if _, isPrivate := c.Contract(contract); isPrivate {
 		t.Error("C has the contract")
 	}
-	if receipt, err := c.Receipt(set); receipt != nil || err != nil {
+	if receipt, err := c.servedReceipt(set); receipt != nil || err != nil {
 		t.Error(receipt, err)
 	}
 }
@@ -110,7 +110,7 @@ func TestBlockContextEqualsPublic(t *testing.T) {
 	for slot := range 400 {
 		at := common.BytesToHash(word(uint64(slot)))
 		expected, err := seen.slot(public, at)
-		found, failure := a.Storage(private, at, block)
+		found, failure := a.servedStorage(private, at, block)
 		if err != nil || failure != nil || found != expected {
 			t.Errorf("slot %d: %v instead of %v, %v, %v", slot, found, expected, err, failure)
 		}
@@ -155,10 +155,10 @@ func TestFailedTransactionsHaveReason(t *testing.T) {
 			t.Errorf("%+v %v", result, err)
 		}
 	}
-	if _, err := a.Seal(t.Context(), &Transaction{To: &contract}, "", nil); err == nil || !strings.Contains(err.Error(), `is private to A and B: set privateFor to ["B"]`) {
+	if _, err := a.deliverNow(t.Context(), &Transaction{To: &contract}, "", nil); err == nil || !strings.Contains(err.Error(), `is private to A and B: set privateFor to ["B"]`) {
 		t.Error(err)
 	}
-	if _, err := a.Seal(t.Context(), &Transaction{To: &public}, "", nil); err == nil || !strings.Contains(err.Error(), "no private contract") {
+	if _, err := a.deliverNow(t.Context(), &Transaction{To: &public}, "", nil); err == nil || !strings.Contains(err.Error(), "no private contract") {
 		t.Error(err)
 	}
 }
@@ -195,7 +195,7 @@ func TestCopiedMarkersDoNothing(t *testing.T) {
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
 	n.commit(a)
-	sealed, err := a.Seal(t.Context(), &Transaction{From: n.account(0), Nonce: 1, To: &contract, Data: append(word(1), word(5)...), Gas: 1e6}, "", nil)
+	sealed, err := a.deliverNow(t.Context(), &Transaction{From: n.account(0), Nonce: 1, To: &contract, Data: append(word(1), word(5)...), Gas: 1e6}, "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +221,7 @@ func TestStoredPayloadRuns(t *testing.T) {
 		hash := sha512.Sum512(data)
 		n.Lock()
 		defer n.Unlock()
-		n.managers["A"].payloads[string(hash[:])] = &tm.Sealed{Payload: data, Sender: "A"}
+		n.managers["A"].payloads[string(hash[:])] = &tm.Payload{Payload: data, Sender: "A"}
 		return hash[:]
 	}
 	contract := crypto.CreateAddress(n.account(0), 0)
@@ -230,14 +230,14 @@ func TestStoredPayloadRuns(t *testing.T) {
 		data []byte
 	}{{nil, box}, {&contract, append(word(1), word(9)...)}} {
 		tx := n.sign(0, step.to, store(step.data))
-		if err := a.SealStored(t.Context(), tx, new(Transaction), "", []string{"B"}); err != nil {
+		if err := a.DeliverStored(t.Context(), tx, new(Transaction), "", []string{"B"}); err != nil {
 			t.Fatal(err)
 		}
 		n.publish(tx)
 		n.commit(a, b, c)
 	}
 	for _, x := range []*Node{a, b, c} {
-		if value, err := x.Storage(contract, common.BytesToHash(word(1)), x.Status().Block); value != common.BytesToHash(word(9)) {
+		if value, err := x.servedStorage(contract, common.BytesToHash(word(1)), x.Status().Block); value != common.BytesToHash(word(9)) {
 			t.Error(value, err)
 		}
 		if parties, _ := x.Contract(contract); len(parties) != 3 {

@@ -62,7 +62,7 @@ func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 	n.set(a, 0, contract, 2, 0, "B")
 	extension := n.ask(a, 0, contract, "C", 2)
 	n.commit(a, b, c)
-	if _, err := b.Seal(t.Context(), &Transaction{Data: ExtensionRequest(contract, "C", n.account(2))}, "", nil); err == nil ||
+	if _, err := b.deliverNow(t.Context(), &Transaction{Data: ExtensionRequest(contract, "C", n.account(2))}, "", nil); err == nil ||
 		!strings.Contains(err.Error(), "another extension of the contract is under way") {
 		t.Error(err)
 	}
@@ -84,7 +84,7 @@ func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 	if _, isPrivate := c.Contract(contract); isPrivate {
 		t.Error("C has a contract that A has not confirmed")
 	}
-	if _, err := a.Seal(t.Context(), &Transaction{To: &contract}, "", []string{"B"}); err == nil {
+	if _, err := a.deliverNow(t.Context(), &Transaction{To: &contract}, "", []string{"B"}); err == nil {
 		t.Error("the new party is left out")
 	}
 	n.set(b, 1, contract, 4, 44, "A", "C")
@@ -112,7 +112,7 @@ func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 				t.Errorf("%+v %v %+v", all, err, x.Status())
 			}
 		}
-		if receipt, err := c.Receipt(old); receipt != nil || err != nil {
+		if receipt, err := c.servedReceipt(old); receipt != nil || err != nil {
 			t.Error("C sees a transaction of the time before", receipt, err)
 		}
 	}
@@ -158,7 +158,7 @@ func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
 			"which asked for the extension":    {b, 1, ExtensionCancel()},
 			"an extension takes votes, doVote": {b, 1, box},
 		} {
-			_, err := try.x.Seal(t.Context(), &Transaction{From: n.account(try.from), To: &extension, Data: try.data}, "", all)
+			_, err := try.x.deliverNow(t.Context(), &Transaction{From: n.account(try.from), To: &extension, Data: try.data}, "", all)
 			if err == nil || !strings.Contains(err.Error(), reason) {
 				t.Errorf("%s: %v", reason, err)
 			}

@@ -12,7 +12,7 @@ import (
 
 func (n *network) value(x *Node, contract common.Address, slot uint64) common.Hash {
 	n.Helper()
-	value, err := x.Storage(contract, common.BytesToHash(word(slot)), x.Status().Block)
+	value, err := x.servedStorage(contract, common.BytesToHash(word(slot)), x.Status().Block)
 	if err != nil {
 		n.Error(err)
 	}
@@ -39,7 +39,7 @@ func TestManagerFailureHoldsBackPrivateBlocks(t *testing.T) {
 	if status := a.Status(); status.Block != before || status.Head != after {
 		t.Errorf("%+v", status)
 	}
-	if _, err := a.Storage(contract, common.Hash{}, after); err == nil {
+	if _, err := a.servedStorage(contract, common.Hash{}, after); err == nil {
 		t.Error("it reads a block that has not run")
 	}
 	n.Lock()
@@ -84,17 +84,17 @@ func TestLatePayloadHealsContract(t *testing.T) {
 		if found := x.Status().Stopped[0]; found.Contract != contract || found.Party != party || found.Block < at {
 			t.Errorf("%+v", found)
 		}
-		_, err := x.Storage(contract, common.Hash{}, at)
+		_, err := x.servedStorage(contract, common.Hash{}, at)
 		if err == nil || !strings.Contains(err.Error(), "differs from that of party "+party) {
 			t.Error(err)
 		}
-		if _, err = x.Seal(t.Context(), &Transaction{To: &contract}, "", []string{party}); err == nil {
+		if _, err = x.deliverNow(t.Context(), &Transaction{To: &contract}, "", []string{party}); err == nil {
 			t.Error("it takes more transactions")
 		}
-		if _, err = x.Logs(t.Context(), LogQuery{To: at + 1, Addresses: []common.Address{contract}}); err == nil {
+		if err = x.Judge(at+1, Scope{Addresses: []common.Address{contract}}); err == nil {
 			t.Error("the stopped contract's logs are returned")
 		}
-		if _, err = x.Logs(t.Context(), LogQuery{To: at + 1}); err != nil {
+		if err = x.Judge(at+1, Scope{AllGroups: true}); err != nil {
 			t.Error("the stopped contract hides all logs:", err)
 		}
 		if n.value(x, other, 3) != common.BytesToHash(word(4)) {
@@ -117,11 +117,7 @@ func TestLatePayloadHealsContract(t *testing.T) {
 func (n *network) deliver(from, to string) {
 	n.Lock()
 	defer n.Unlock()
-	for hash, payload := range n.managers[from].payloads {
-		if t := decode(payload.Payload); t != nil && slices.Contains(t.Parties, to) && n.managers[to].payloads[hash] == nil {
-			n.managers[to].take([]byte(hash), payload)
-		}
-	}
+	n.managers[from].offerTo(n.managers[to])
 }
 
 // B is named as a party of a contract, and does not get it.
@@ -242,7 +238,7 @@ func TestReceiptCacheIsClearedByRerun(t *testing.T) {
 	}
 	n.Unlock()
 	n.until("the late transaction has its receipt", func() bool {
-		receipt, _ := b.Receipt(late)
+		receipt, _ := b.servedReceipt(late)
 		return receipt != nil
 	})
 }

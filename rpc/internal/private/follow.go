@@ -29,6 +29,7 @@ func (x *Executor) follow(ctx context.Context, onReady func()) error {
 	heads, subscription := make(chan *types.Header, 16), (*rpc.ClientSubscription)(nil)
 	for ctx.Err() == nil {
 		var err error
+		hasMore := false
 		if !isReady {
 			if err = x.prepare(ctx); err == nil {
 				isReady = true
@@ -36,15 +37,13 @@ func (x *Executor) follow(ctx context.Context, onReady func()) error {
 			}
 		}
 		if isReady {
-			if err = x.advance(ctx); err == nil {
-				err = x.rewind(ctx)
-			}
+			hasMore, err = x.step(ctx)
 		}
 		x.setProblem(err)
 		if stop := (fatal{}); errors.As(err, &stop) {
 			return stop.error
 		}
-		if err == nil && x.head.Number < x.present {
+		if err == nil && hasMore {
 			continue
 		}
 		if subscription == nil {
@@ -58,11 +57,27 @@ func (x *Executor) follow(ctx context.Context, onReady func()) error {
 		case <-heads:
 		case <-ended:
 			subscription = nil
-		case <-time.After(pollInterval):
+		case <-time.After(x.pause()):
 		case <-ctx.Done():
 		}
 	}
 	return nil
+}
+
+// step runs the new blocks, and then the old ones whose payloads have arrived. It reports whether more is due at once.
+func (x *Executor) step(ctx context.Context) (hasMore bool, err error) {
+	if err := x.advance(ctx); errors.Is(err, errStartOver) {
+		return true, nil
+	} else if err != nil {
+		return false, err
+	}
+	if err := x.rewind(ctx); err != nil {
+		return false, err
+	}
+	if hasMore, err = x.resume(ctx); err == nil {
+		err = x.noteServed()
+	}
+	return hasMore || x.head.Number < x.present, err
 }
 
 // prepare checks that geth, the transaction manager and the store fit together.
@@ -79,6 +94,8 @@ func (x *Executor) prepare(ctx context.Context) error {
 	if err = x.store.bind(genesis.Hash()); err != nil {
 		return fatal{err}
 	}
+	hash := genesis.Hash()
+	x.chain.genesis.Store(&hash)
 	if err = x.store.completeLogIndex(); err != nil {
 		return err
 	}
@@ -94,6 +111,10 @@ func (x *Executor) prepare(ctx context.Context) error {
 	x.lock.Unlock()
 	// This also declares the payload version, which other nodes need before they send.
 	if _, err = x.manager.Refresh(ctx, nil); err != nil {
+		return err
+	}
+	_, err = x.store.load(key(servedKey), &x.served)
+	if err = errors.Join(err, x.completeUntaggedIndex(ctx), x.loadAlwaysSince(ctx)); err != nil {
 		return err
 	}
 	// Payloads that arrive from here on are noticed, even if their blocks are read before.

@@ -122,10 +122,25 @@ func (g *guard) enterCreation(from, to common.Address) {
 		}
 	}
 	// Version 1 recorded no children. Parties that lack such a child will differ, but the child is never overwritten.
-	if must(g.view.contract(to)); g.view.hidden[to] != nil {
+	if must(g.view.contract(to)); g.view.hidden[to] != nil && !g.displaces(from, to) {
 		g.noCode(to)
 		g.colliding = &to
 	}
+}
+
+// displaces reports whether a new contract of a final group takes the place of a hidden one that is not final. A dishonest party
+// can plant such a contract at any time, in a group that it has made up for its range of nonces, so it must decide nothing.
+func (g *guard) displaces(creator, a common.Address) bool {
+	v := g.view
+	own := v.registry.standing(v.group)
+	mayBeOldChild := must(newState(v.private.from, own.cutoff).has(key(accountKey, creator[:])))
+	return own.needsTagsIn(v.private.block+1) && !mayBeOldChild && !must(v.registry.isProtected(v.private, a))
+}
+
+// mayHideContract reports whether a private contract that this node lacks could be at an address that the transaction has used.
+func (g *guard) mayHideContract(a common.Address) bool {
+	public := g.view.public.accounts[a]
+	return a != g.view.tx.From && !slices.Contains(g.precompiles, a) && !g.view.created[a] && (public == nil || public.Nonce == 0)
 }
 
 // ancestors yields the creator of a new contract, then that creator's creator if it is new too, and so on.
@@ -183,7 +198,10 @@ func (g *guard) conflict() error {
 		return err
 	}
 	outsiders := without(g.view.tx.Parties, parties...)
-	if len(outsiders) == 0 {
+	if len(outsiders) == 0 && g.view.tx.Version >= version4 {
+		return fmt.Errorf("the transaction uses %v, which is private to %s: its own group is final, and can read that contract only "+
+			"while those parties' results are final and complete too; `quorumkit status` says what they wait for", *g.foreign, tm.JoinWithAnd(parties))
+	} else if len(outsiders) == 0 {
 		return fmt.Errorf("the transaction uses %v, which is private to %s: reading a contract with more parties needs this "+
 			"release of Quorumkit on %s", *g.foreign, tm.JoinWithAnd(parties), tm.JoinWithAnd(g.view.tx.Parties))
 	}

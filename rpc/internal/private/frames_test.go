@@ -51,7 +51,7 @@ func TestCallToContractOfOtherPartiesFails(t *testing.T) {
 		block := n.commit(a, b, c)
 		for _, data := range [][]byte{write(1, 2), nil} {
 			call := Transaction{To: &proxy, Data: data, Gas: 1e6, Parties: abc}
-			_, err := a.Seal(t.Context(), &call, "", abc)
+			_, err := a.deliverNow(t.Context(), &call, "", abc)
 			n.wantError(err, target.String(), "is private to A and B: add C")
 			result, err := b.Call(t.Context(), &call, block)
 			if err != nil {
@@ -111,7 +111,7 @@ func TestContractWithMorePartiesIsReadOnly(t *testing.T) {
 	n.wantValue(deal, returnSlot, 42, a, b)
 
 	reason := shared.String() + " is private to A, B and C: a transaction of only A and B can read it, but not change it"
-	_, err := a.Seal(t.Context(), &Transaction{To: &deal, Data: write(1, 7), Gas: 1e6}, "", ab)
+	_, err := a.deliverNow(t.Context(), &Transaction{To: &deal, Data: write(1, 7), Gas: 1e6}, "", ab)
 	n.wantError(err, reason)
 	refused, _ := n.force(a, 0, Transaction{To: &deal, Data: write(1, 7), Parties: ab})
 	n.set(a, 0, proxy, 1, 9, "B")
@@ -136,9 +136,9 @@ func TestVersion1KeepsItsRules(t *testing.T) {
 	n.wantValue(deal, successSlot, 1, a, b)
 	n.wantValue(deal, returnSlot, 0, a, b)
 
-	_, err := a.Seal(t.Context(), &Transaction{To: &deal, Data: word(1), Gas: 1e6}, "", ab)
+	_, err := a.deliverNow(t.Context(), &Transaction{To: &deal, Data: word(1), Gas: 1e6}, "", ab)
 	n.wantError(err, shared.String(), "needs this release")
-	_, err = a.Seal(t.Context(), &Transaction{Data: box, Mandatory: []string{"B"}}, "", ab)
+	_, err = a.deliverNow(t.Context(), &Transaction{Data: box, Mandatory: []string{"B"}}, "", ab)
 	n.wantError(err, "upgrade B")
 	_, err = a.PlanChange(t.Context(), ChangeRequest{Contracts: []common.Address{deal}, Add: []string{"C"}})
 	n.wantError(err, "upgrade B")

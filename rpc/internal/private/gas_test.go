@@ -24,7 +24,7 @@ func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testi
 	send := func(tx Transaction, reason string) *Receipt {
 		t.Helper()
 		tx.From, tx.Nonce = n.account(0), n.nonces[n.account(0)]
-		payload, err := a.Seal(t.Context(), &tx, "", own)
+		payload, err := a.deliverNow(t.Context(), &tx, "", own)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,6 +3,7 @@ package private
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"math/big"
@@ -85,7 +86,10 @@ type accountNonce struct {
 func (s *privateState) nonces(g group) ([]accountNonce, error) {
 	prefix, found := g.noncePrefix(), map[common.Address]uint64{}
 	add := func(key, value []byte) error {
-		found[common.Address(key[len(prefix):])] = binary.BigEndian.Uint64(value)
+		account := common.Address(key[len(prefix):])
+		if delete(found, account); len(value) > 0 {
+			found[account] = binary.BigEndian.Uint64(value)
+		}
 		return nil
 	}
 	err := eachAt(s.from, prefix, s.block, add)
@@ -110,12 +114,34 @@ func (p *proposal) movesGroup() bool   { return p.Group != common.Hash{} }
 func (p *proposal) groupBefore() group { return group{partiesHash(p.Before), p.Group} }
 func (p *proposal) groupAfter() group  { return group{partiesHash(p.after()), p.Group} }
 
+// groupLeftBehind returns the group that the former parties get by a move.
+func (p *proposal) groupLeftBehind(address common.Address) group {
+	before := partiesHash(p.Before)
+	return group{before, crypto.Keccak256Hash([]byte("quorumkit group after a move"), before[:], address[:])}
+}
+
+// replaceGroup gives some parties exactly this origin and these nonces.
+func (s *privateState) replaceGroup(parties, origin common.Hash, nonces []accountNonce) error {
+	g := group{parties, origin}
+	present, groupErr := s.group(parties)
+	if present != g {
+		s.setGroup(g)
+	}
+	old, err := s.nonces(g)
+	for _, each := range old {
+		s.changes[string(g.nonceKey(each.Account))] = nil
+	}
+	for _, each := range nonces {
+		s.changes[string(g.nonceKey(each.Account))] = number(each.Next)
+	}
+	return errors.Join(groupErr, err)
+}
+
 // moveGroup applies the move of a group on a node with these keys. It changes only the sets that the node is a party of, as
 // the node does not see what else happens to the others. Nonces never go back.
 func (s *privateState) moveGroup(p *proposal, address common.Address, own []string, nonces []accountNonce) error {
 	if overlaps(own, p.Before) {
-		before := partiesHash(p.Before)
-		s.setGroup(group{before, crypto.Keccak256Hash([]byte("quorumkit group after a move"), before[:], address[:])})
+		s.setGroup(p.groupLeftBehind(address))
 	}
 	if !overlaps(own, p.after()) {
 		return nil

@@ -39,7 +39,7 @@ func (n *network) nextNonce(x *Node, parties []string) uint64 {
 // relay seals a signed transaction with all checks, and publishes its marker.
 func (n *network) relay(x *Node, signed []byte, parties []string) common.Hash {
 	n.Helper()
-	hash, err := x.Seal(n.Context(), &Transaction{From: n.account(0), Nonce: n.nonces[n.account(0)], Signed: signed}, "", parties)
+	hash, err := x.deliverNow(n.Context(), &Transaction{From: n.account(0), Nonce: n.nonces[n.account(0)], Signed: signed}, "", parties)
 	if err != nil {
 		n.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestGroupKeepsItsChainIDAndNonces(t *testing.T) {
 	if g, err := c.GroupWithChainID(t.Context(), founded.ChainID.Uint64(), block); err != nil || !slices.Equal(g.Parties, abc) {
 		t.Error(g, err)
 	}
-	_, err := a.Seal(t.Context(), &Transaction{Data: counter, GroupChain: true, ChainID: founded.ChainID}, "", ab)
+	_, err := a.deliverNow(t.Context(), &Transaction{Data: counter, GroupChain: true, ChainID: founded.ChainID}, "", ab)
 	n.wantError(err, "not the group with chain id")
 
 	// All parties leave, so the new party gets the nonces from them.
@@ -125,7 +125,7 @@ func TestChangeNamesTheContractsThatGetAnotherChainID(t *testing.T) {
 	// C cannot know that A and B have a contract, so they refuse to take its proposal's word for it.
 	address, _ := n.propose(c, removing("C", first, second))
 	n.commit(a, b, c)
-	_, err := a.Seal(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
+	_, err := a.deliverNow(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
 	n.wantError(err, other.String()+" would get another chain id")
 
 	n.edit("C", func(m *fakeManager) { m.version = version2 }, a)
@@ -144,7 +144,7 @@ func TestProposalCannotTakeTheChainIDOfAnotherGroup(t *testing.T) {
 	inVersion2, _ := n.force(a, 0, Transaction{Data: p.encode(), Parties: ab, Version: version2})
 	n.commit(a, b, c)
 	n.wantReceipt(inVersion2, "invalid opcode", a, b) // as in the releases that have only that version
-	_, err := b.Seal(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
+	_, err := b.deliverNow(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
 	n.wantError(err, "claims the chain id of B and C")
 }
 

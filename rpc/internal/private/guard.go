@@ -223,6 +223,9 @@ func (g *guard) isGone(a common.Address) bool {
 // keep adds the transaction's changes to the private state.
 func (g *guard) keep() error {
 	private := g.view.private
+	if err := g.makeRoom(); err != nil {
+		return err
+	}
 	for a, slots := range g.touched {
 		if g.isGone(a) {
 			continue
@@ -253,4 +256,25 @@ func (g *guard) keep() error {
 		}
 	}
 	return g.Error()
+}
+
+// makeRoom handles new contracts at the addresses of hidden ones. In version 4 they displace those. Version 1 wrote over them,
+// which it must not do to a final one.
+func (g *guard) makeRoom() error {
+	v := g.view
+	for a := range v.hidden {
+		if g.touched[a] == nil || g.isGone(a) {
+			continue
+		}
+		isProtected, err := v.registry.isProtected(v.private, a)
+		if isProtected {
+			delete(g.touched, a)
+		} else if err == nil && v.tx.Version >= version4 {
+			err = v.private.erase(a)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -34,7 +34,8 @@ type handover struct {
 	address   common.Address // of the proposal
 	block     uint64         // with the last approval; the state is that of its end
 	rerunFor  common.Hash    // digest for which that block has been run again
-	isLeaving bool           // this node is no party afterwards, so it has only the group from before
+	hasFailed bool
+	isLeaving bool // this node is no party afterwards, so it has only the group from before
 
 	// A node looks at all its handovers after each approval, and a digest of thousands of contracts takes long to read.
 	ownDigest common.Hash
@@ -140,7 +141,7 @@ func (h *handover) agreed(statements map[string]statement, identity *tm.Identity
 	return digest, ok
 }
 
-// handOver takes part in the handovers of approved changes until ctx ends.
+// handOver takes part in the handovers of approved changes without tags until ctx ends.
 func (c *Changes) handOver(ctx context.Context) {
 	wake(c.handing)
 	handovers := map[common.Address]*handover{}
@@ -157,20 +158,37 @@ func (c *Changes) handOver(ctx context.Context) {
 		proposals := maps.Clone(c.extensions)
 		c.lock.RUnlock()
 		for address, p := range proposals {
-			if len(p.joining()) == 0 {
+			if len(p.joining()) == 0 || p.isTagged {
 				continue
 			}
 			if handovers[address] == nil {
 				handovers[address] = &handover{address: address}
 			}
 			handovers[address].proposal = p
-			if err := c.handOverOne(ctx, handovers[address]); errors.Is(err, errBehind) {
+			err := c.handOverOne(ctx, handovers[address])
+			if c.noteAttempt(ctx, handovers[address], err); errors.Is(err, errBehind) {
 				retry = time.After(behindRetry)
 			} else if err != nil && retry == nil {
 				retry = time.After(handoverRetry) // a party is down, for instance
 			}
 		}
 	}
+}
+
+// noteAttempt logs the first failure of a handover, and reports one that fails again.
+func (c *Changes) noteAttempt(ctx context.Context, h *handover, err error) {
+	if err == nil || errors.Is(err, errBehind) || ctx.Err() != nil {
+		h.hasFailed = false
+		c.failingHandovers.Delete(h.address)
+		return
+	}
+	text := c.manager.WithNames(fmt.Sprintf("the contracts of the change %v cannot be handed over: %v", h.address, err))
+	if h.hasFailed {
+		c.failingHandovers.Store(h.address, text)
+	} else {
+		fmt.Printf("WARN %s\n", text)
+	}
+	h.hasFailed = true
 }
 
 // handOverOne does this node's part of a handover, unless it has been done.
@@ -270,7 +288,7 @@ func (c *Changes) sendHandover(
 
 // sourceOf returns the state to hand over: that after the handover's block, or the staged one for a new import.
 func (c *Changes) sourceOf(h *handover, state *privateState) (*privateState, error) {
-	if effect, err := state.slot(h.address, effectSlot); err != nil || !h.isImport() || effect == applied {
+	if effect, err := state.effect(h.proposal, h.address); err != nil || !h.isImport() || effect == applied {
 		return state, err
 	}
 	staged, _, err := c.staging()
@@ -279,7 +297,7 @@ func (c *Changes) sourceOf(h *handover, state *privateState) (*privateState, err
 
 // digest returns the digest that this node states. It is not known if the node lacks a contract.
 func (h *handover) digest(state *privateState) (digest common.Hash, known bool, err error) {
-	if effect, err := state.slot(h.address, effectSlot); err != nil || effect == void {
+	if effect, err := state.effect(h.proposal, h.address); err != nil || effect == void {
 		return digest, true, err
 	}
 	if h.isImport() { // each party has compared its copy before it approved

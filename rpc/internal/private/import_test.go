@@ -37,7 +37,7 @@ func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
 	n.stageBox(b, second, 23, ab...)
 	address, _ := n.propose(a, request)
 	n.commit(a, b, c)
-	_, err := b.Seal(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
+	_, err := b.deliverNow(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
 	n.wantError(err, "another state of "+second.String()+" than")
 
 	n.stageBox(b, second, 22, ab...)

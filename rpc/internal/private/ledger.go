@@ -1,11 +1,11 @@
 package private
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -18,13 +18,23 @@ import (
 type ledger struct {
 	store    *store
 	unopened unopened
+	registry registry
+	running  sync.Mutex // held while a block runs, so that this node does not vote to void a step that is running
+
+	callers       *lru.Cache[common.Address, bool] // whether a contract's code can reach other contracts
+	readingGroups sync.Map                         // hashes of the groups that are known to have such a contract
 
 	lock sync.RWMutex // guards the fields below, and is held while blocks are undone
 	head head
 	directory
+	holds   holds
+	present uint64        // geth's latest block
+	synced  bool          // see Status.Syncing
+	problem error         // why no block runs
+	moved   chan struct{} // closed when any of these changes, or the recovery
 
 	decoding sync.Mutex // guards decoded, which readers change
-	decoded  lru.BasicLRU[uint64, map[common.Hash]*Receipt]
+	decoded  lru.BasicLRU[uint64, blockResults]
 }
 
 // maxDecodedBlocks is the number of blocks whose receipts stay in memory.
@@ -35,11 +45,14 @@ func openLedger(path string, secret []byte) (*ledger, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &ledger{store: store, decoded: lru.NewBasicLRU[uint64, map[common.Hash]*Receipt](maxDecodedBlocks)}
+	l := &ledger{
+		store: store, moved: make(chan struct{}), decoded: lru.NewBasicLRU[uint64, blockResults](maxDecodedBlocks),
+		callers: lru.NewCache[common.Address, bool](maxCachedCallers),
+	}
 	if _, err = store.load(key(headKey), &l.head); err == nil {
 		l.directory, err = store.directory()
 	}
-	if err = errors.Join(err, l.unopened.load(store.db)); err != nil {
+	if err = errors.Join(err, l.unopened.load(store.db), l.registry.load(store.db), l.loadHolds()); err != nil {
 		return nil, errors.Join(err, store.close())
 	}
 	return l, nil
@@ -52,12 +65,46 @@ func (l *ledger) Block() uint64 {
 	return l.head.Number
 }
 
+// hasRun reports whether a block has run, and so have all that had run before blocks were undone: a later block may have a decision
+// about an earlier one. The caller holds the lock.
+func (l *ledger) hasRun(block uint64) bool {
+	return l.synced && l.head.Number >= max(block, l.head.Scanned)
+}
+
+// Moved returns a channel that is closed at the ledger's next change.
+func (l *ledger) Moved() <-chan struct{} {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return l.moved
+}
+
+// wakeWaiters closes that channel. The caller holds the lock.
+func (l *ledger) wakeWaiters() {
+	close(l.moved)
+	l.moved = make(chan struct{})
+}
+
+// await waits until a change of the ledger makes a condition true. It returns false if ctx ends first.
+func (l *ledger) await(ctx context.Context, isSo func() bool) bool {
+	for {
+		moved := l.Moved()
+		if isSo() {
+			return true
+		}
+		select {
+		case <-moved:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
 // at returns the private state after a block. It is a snapshot, valid until done is called.
 func (l *ledger) at(block uint64) (then *privateState, done func() error, err error) {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
 	if block > l.head.Number {
-		return nil, nil, fmt.Errorf("the private transactions of block %d have not run yet", block)
+		return nil, nil, errNotRun(block)
 	}
 	snapshot := l.store.db.NewSnapshot()
 	return newState(snapshot, block), snapshot.Close, nil
@@ -135,25 +182,38 @@ func (l *ledger) Marker(alias common.Hash) (common.Hash, bool) {
 	return common.BytesToHash(value), err == nil && len(value) > 0
 }
 
-// receiptsOf returns the receipts of a block by their markers' hashes. The store has them in one value and clients ask for one
-// after the other, so they stay decoded until the head moves. The caller holds the lock for reading.
-func (l *ledger) receiptsOf(block uint64) (map[common.Hash]*Receipt, error) {
+// blockResults is the decoded record of a block.
+type blockResults struct {
+	receipts map[common.Hash]*Receipt // by their markers' hashes
+	waiting  []waiting
+}
+
+func errNotRun(block uint64) error {
+	return refusal(ReasonSyncing, "the private transactions of block %d have not run yet", block)
+}
+
+// resultsOf returns the results of a block. The store has them in one value and clients ask for one after the other, so they
+// stay decoded until the head moves. The caller holds the lock for reading.
+func (l *ledger) resultsOf(block uint64) (blockResults, error) {
+	if block > l.head.Number {
+		return blockResults{}, errNotRun(block)
+	}
 	l.decoding.Lock()
 	defer l.decoding.Unlock()
-	if receipts, isKnown := l.decoded.Get(block); isKnown {
-		return receipts, nil
+	if results, isKnown := l.decoded.Get(block); isKnown {
+		return results, nil
 	}
 	var found record
 	if _, err := l.store.load(key(blockKey, number(block)), &found); err != nil {
-		return nil, err
+		return blockResults{}, err
 	}
 	found.block(block, false)
-	receipts := make(map[common.Hash]*Receipt, len(found.Receipts))
+	results := blockResults{make(map[common.Hash]*Receipt, len(found.Receipts)), found.Waiting}
 	for _, receipt := range found.Receipts {
-		receipts[receipt.Transaction] = receipt
+		results.receipts[receipt.Transaction] = receipt
 	}
-	l.decoded.Add(block, receipts)
-	return receipts, nil
+	l.decoded.Add(block, results)
+	return results, nil
 }
 
 // allParties returns the keys of all that are or were parties of this node's contracts.
@@ -163,15 +223,15 @@ func (l *ledger) allParties() []string {
 	return union(slices.Collect(maps.Values(l.groups))...)
 }
 
-// ContractCounts returns a function that tells how many contracts have exactly some parties.
-func (l *ledger) ContractCounts() func(parties []string) int {
+// size returns the number of a group's contracts.
+func (l *ledger) size(group common.Hash) int {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
-	counts := map[string]int{}
-	for address, parties := range l.contracts {
-		if l.extensions[address] == nil {
-			counts[strings.Join(parties, " ")]++
-		}
-	}
-	return func(parties []string) int { return counts[strings.Join(parties, " ")] }
+	return l.sizes[group]
+}
+
+// GroupFacts returns the number of contracts that have exactly some parties, and whether their results are final.
+func (l *ledger) GroupFacts(parties []string) (contracts int, isFinal bool) {
+	group := partiesHash(parties)
+	return l.size(group), l.registry.standing(group).isFinal()
 }

@@ -13,6 +13,7 @@ import (
 const (
 	ContractActive  = "active"
 	ContractStopped = "stopped" // its state differs from another party's
+	ContractHeld    = "held"    // this node lacks a payload of its group
 	ContractBlocked = "blocked" // a party is no longer a member, and has to be removed or replaced
 	ContractLeft    = "left"    // this node was removed, and keeps the state that it had then
 )
@@ -20,7 +21,7 @@ const (
 // States of a party change.
 const (
 	ChangeOpen     = "open"
-	ChangeApproved = "approved" // this node waits for the contracts' state
+	ChangeApproved = "approved" // the nodes carry it out, or this node waits for the contracts' state
 	ChangeDone     = "done"
 	ChangeDeclined = "declined"
 	ChangeVoid     = "void" // the contracts' parties have changed in another way
@@ -32,9 +33,10 @@ type ContractInfo struct {
 	Parties     []string         `json:"parties"`
 	Mandatory   []string         `json:"mandatory"`
 	Departed    []string         `json:"departed"`    // parties that are no longer members
-	Unreachable []string         `json:"unreachable"` // parties whose transaction managers do not answer, so that nothing can be sent
+	Unreachable []string         `json:"unreachable"` // parties whose transaction managers do not answer, if nothing can be sent for that
 	ChainID     *hexutil.Big     `json:"chainId"`     // of its group; nil if this node has left
 	State       string           `json:"state"`
+	Final       bool             `json:"final"`   // no party can change its results
 	Changes     []common.Address `json:"changes"` // open party changes
 }
 
@@ -116,12 +118,18 @@ func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, err
 			ChainID: chainIDs[contract.Parties], Unreachable: identity.Silent(c.contracts[address]),
 			Address: address, Parties: c.contracts[address], Mandatory: orEmpty(contract.mandatory()),
 			Departed: identity.Departed(c.contracts[address]), State: ContractActive, Changes: orEmpty(open[address]),
+			Final: c.registry.standing(contract.Parties).isFinal(),
+		}
+		if reached := len(info.Parties) - len(info.Unreachable); info.Final && identity.Copies > 0 && reached >= identity.Copies {
+			info.Unreachable = []string{}
 		}
 		switch {
 		case c.left[address]:
 			info.State, info.ChainID = ContractLeft, nil
 		case stopped[address]:
 			info.State = ContractStopped
+		case c.holds[contract.Parties].At != 0:
+			info.State = ContractHeld
 		case len(info.Departed) > 0:
 			info.State = ContractBlocked
 		}
@@ -176,19 +184,29 @@ func (c *Changes) changeState(state *privateState, address common.Address) (stri
 	if err != nil {
 		return "", err
 	}
-	effect, err := state.slot(address, effectSlot)
+	effect, err := state.effect(p, address)
+	change, isDecided := c.registry.change(p.id(address))
+	identity := c.manager.LastIdentity()
+	hasLeft := func(voter string) bool {
+		present := identity.PresentKey(voter)
+		return !identity.IsMember(present) || !slices.Contains(p.voters(), present)
+	}
 	switch {
+	case isDecided && len(c.holds) > 0 && c.holds[partiesHash(p.after())].At == change.At+firstChangeStep:
+		return ChangeApproved, err
 	case outcome == declined:
 		return ChangeDeclined, err
 	case effect == void:
 		return ChangeVoid, err
 	case effect == applied, outcome == approved && p.isExtension && c.contracts[p.Contracts[0]] != nil:
 		return ChangeDone, err
+	case outcome == approved && p.isTagged && !isDecided && slices.ContainsFunc(p.voters(), hasLeft): // its signature is missing
+		return ChangeVoid, err
 	case outcome == approved:
 		return ChangeApproved, err
 	}
 	// A new party may have an old copy of a contract, which says nothing about the present parties.
-	if own := c.manager.LastIdentity().Keys; overlaps(own, p.Before) || !overlaps(own, p.joining()) {
+	if own := identity.Keys; overlaps(own, p.Before) || !overlaps(own, p.joining()) {
 		for _, contract := range p.Contracts {
 			if parties, ok := c.contracts[contract]; ok && !slices.Equal(parties, p.Before) {
 				return ChangeVoid, err

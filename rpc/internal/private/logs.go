@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"fmt"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -96,8 +95,8 @@ type LogQuery struct {
 	From, To  uint64
 	Addresses []common.Address
 	Topics    [][]common.Hash
-	ChainID   uint64 // of the group that asks, or 0; see Block.LogsFor
-	Limit     int    // if it is not 0, the result ends with the block in which it gets more logs than this
+	Chain     GroupChain // of the URL
+	Limit     int        // if it is not 0, the result ends with the block in which it gets more logs than this
 }
 
 // Logs returns the private logs for a query.
@@ -105,13 +104,7 @@ func (r *Reader) Logs(ctx context.Context, q LogQuery) (logs []*types.Log, err e
 	state, done := r.latestState()
 	defer done()
 	if q.To > state.block {
-		return nil, fmt.Errorf("the private transactions of block %d have not run yet", q.To)
-	}
-	// A stopped contract may lack logs here, which fails only the queries that name it. Any member can claim a digest for a
-	// public address, so those do not count.
-	asked := slices.DeleteFunc(slices.Clone(q.Addresses), func(a common.Address) bool { return !r.isPrivate(a) })
-	if err := r.agreement.check(asked...); err != nil {
-		return nil, err
+		return nil, errNotRun(q.To)
 	}
 	blocks, err := blocksWithLogs(state.from, q.From, q.To, q.Addresses, q.Topics)
 	if err != nil {
@@ -122,7 +115,7 @@ func (r *Reader) Logs(ctx context.Context, q LogQuery) (logs []*types.Log, err e
 		if _, err := load(state.from, key(blockKey, number(block)), &found); err != nil || ctx.Err() != nil {
 			return nil, cmp.Or(err, ctx.Err())
 		}
-		for _, log := range found.block(block, false).LogsFor(q.ChainID) {
+		for _, log := range found.block(block, false).LogsOn(q.Chain, q.Addresses) {
 			if Matches(log, q.Addresses, q.Topics) {
 				logs = append(logs, log)
 			}

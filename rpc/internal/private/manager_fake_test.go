@@ -2,6 +2,7 @@ package private
 
 import (
 	"cmp"
+	"crypto/rand"
 	"crypto/sha512"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -25,24 +27,28 @@ type fakeManager struct {
 	network     *network
 	party       string
 	socket      string
-	payloads    map[string]*tm.Sealed
+	payloads    map[string]*tm.Payload
 	arrivals    [][]byte
 	digests     []tm.Digest
-	posted      int    // number of digests that the executor has sent
+	posted      int // number of digests that the executor has sent
+	sent        []tm.Digest
 	failure     string // what each request for payloads ends in
 	always      []string
 	former      []string            // keys that the party has replaced
 	withheld    []string            // parties that get nothing from this one
 	forge       func([]byte) []byte // changes what this one hands over
 	asked       int
-	version     int               // payload version that the others see; 0 for the latest
+	version     int               // payload version that the others see; 0 for version 3
 	hasLeft     bool              // the party is no member any more
 	comparisons map[string]string // progress of the comparison with each party; done by default
 	suspects    []string          // parties that the executor has asked to compare with
+	name        string
+	messages    []tm.Message
+	fetches     bool // missing payloads from the parties that do not withhold them
 }
 
 func (n *network) manager(party string) *fakeManager {
-	m := &fakeManager{network: n, party: party, socket: filepath.Join(n.TempDir(), "tm.ipc"), payloads: map[string]*tm.Sealed{}}
+	m := &fakeManager{network: n, party: party, socket: filepath.Join(n.TempDir(), "tm.ipc"), payloads: map[string]*tm.Payload{}}
 	listener, err := net.Listen("unix", m.socket)
 	if err != nil {
 		n.Fatal(err)
@@ -62,15 +68,27 @@ func (n *network) manager(party string) *fakeManager {
 	}
 	route("/parties", m.parties)
 	route("/compare", func(request *http.Request) (any, error) {
-		var asked struct{ Parties []string }
+		var asked struct {
+			Parties []string
+		}
 		err := json.NewDecoder(request.Body).Decode(&asked)
 		m.suspects = append(m.suspects, asked.Parties...)
+		for _, party := range asked.Parties {
+			if other := n.managers[party]; m.fetches && !slices.Contains(other.withheld, m.party) {
+				other.offerTo(m)
+			}
+		}
 		return map[string]any{}, err
 	})
 	route("/sendmany", m.send)
 	route("/sendsignedtx", m.sendSigned)
 	route("/sendlabelled", m.sendLabelled)
 	route("/receivemany", m.receive)
+	route("/records/sign", m.signRecord)
+	route("/records/wrap", m.wrapRecord)
+	route("/records/open", m.openRecords)
+	route("POST /messages", m.postMessage)
+	route("GET /messages", m.getMessages)
 	route("/arrivals", m.arrived)
 	route("POST /digests", m.postDigests)
 	route("GET /digests", m.getDigests)
@@ -85,12 +103,13 @@ func (m *fakeManager) parties(*http.Request) (any, error) {
 	for _, party := range slices.Sorted(maps.Keys(m.network.managers)) {
 		other := m.network.managers[party]
 		members = append(members, tm.Member{
-			Key: party, IsMember: !other.hasLeft, Version: cmp.Or(other.version, latestVersion), Comparison: m.comparisons[party],
-			Account: other.account,
+			Key: party, IsMember: !other.hasLeft, Version: cmp.Or(other.version, version3), Comparison: m.comparisons[party],
+			Account: other.account, Name: other.name,
 		})
 	}
 	return map[string]any{
 		"keys": []string{m.party}, "former": m.former, "always": m.always, "members": members, "fetched": len(m.arrivals),
+		"clock": len(m.sent) + 1,
 	}, nil
 }
 
@@ -105,10 +124,14 @@ func (m *fakeManager) send(request *http.Request) (any, error) {
 	}
 	var hashes [][]byte
 	for _, payload := range sent.Payloads {
-		hash := sha512.Sum512(payload)
+		hash, stored := sha512.Sum512(payload), &tm.Payload{Payload: payload, Sender: sent.From}
+		var content attachmentPart
+		if json.Unmarshal(payload, &content); content.Version >= version4 {
+			stored.Proven, stored.Parties = true, content.Parties
+		}
 		for _, party := range append(sent.To, m.party) {
 			if party == m.party || !slices.Contains(m.withheld, party) {
-				m.network.managers[party].take(hash[:], &tm.Sealed{Payload: payload, Sender: sent.From})
+				m.network.managers[party].take(hash[:], stored)
 			}
 		}
 		hashes = append(hashes, hash[:])
@@ -127,9 +150,9 @@ func (m *fakeManager) sendSigned(request *http.Request) (any, error) {
 	stored, parties := m.payloads[string(sent.Hash)], partiesOf(append(sent.To, m.party)...)
 	for _, party := range parties {
 		name := append(slices.Clone(sent.Hash), sent.Transaction...)
-		m.network.managers[party].take(name, &tm.Sealed{Payload: stored.Payload, Sender: m.party, Parties: parties, Terms: sent.Terms})
+		m.network.managers[party].take(name, &tm.Payload{Payload: stored.Payload, Sender: m.party, Parties: parties, Terms: sent.Terms})
 	}
-	return map[string]any{}, nil
+	return tm.StoredOrigin{Secret: storedSecret, SenderKey: m.party}, nil
 }
 
 func (m *fakeManager) sendLabelled(request *http.Request) (any, error) {
@@ -151,12 +174,12 @@ func (m *fakeManager) sendLabelled(request *http.Request) (any, error) {
 	}
 	for _, party := range append(sent.To, m.party) {
 		name := tm.NameOf(sent.From, common.BytesToHash(sent.Label))
-		m.network.managers[party].take(name, &tm.Sealed{Payload: sent.Payload, Sender: sent.From})
+		m.network.managers[party].take(name, &tm.Payload{Payload: sent.Payload, Sender: sent.From})
 	}
 	return map[string]any{}, nil
 }
 
-func (m *fakeManager) take(hash []byte, payload *tm.Sealed) {
+func (m *fakeManager) take(hash []byte, payload *tm.Payload) {
 	m.payloads[string(hash)] = payload
 	m.arrivals = append(m.arrivals, hash[:tm.HashBytes])
 }
@@ -170,9 +193,9 @@ func (m *fakeManager) receive(request *http.Request) (any, error) {
 		return nil, err
 	}
 	m.asked += len(wanted.Keys)
-	found := []*tm.Sealed{}
+	found := []*tm.Payload{}
 	for _, key := range wanted.Keys[:min(7, len(wanted.Keys))] { // as if the rest made the answer too long
-		found = append(found, m.payloads[string(key)])
+		found = append(found, m.find(key))
 	}
 	return map[string]any{"payloads": found}, nil
 }
@@ -182,15 +205,25 @@ func (m *fakeManager) arrived(request *http.Request) (any, error) {
 	if text := request.URL.Query().Get("after"); text != "" {
 		after, _ = strconv.Atoi(text)
 	}
-	return map[string]any{"cursor": len(m.arrivals), "keys": m.arrivals[after:]}, nil
+	return map[string]any{"cursor": len(m.arrivals), "keys": m.arrivals[min(after, len(m.arrivals)):]}, nil
 }
 
 func (m *fakeManager) postDigests(request *http.Request) (any, error) {
-	var sent struct{ Digests []tm.Digest }
+	var sent struct {
+		Digests  []tm.Digest
+		Withdraw int
+	}
 	if err := json.NewDecoder(request.Body).Decode(&sent); err != nil {
 		return nil, err
 	}
-	for _, each := range sent.Digests {
+	all := sent.Digests
+	for i, old := range m.sent[:max(sent.Withdraw-1, 0)] {
+		if old.Block > 0 && !slices.ContainsFunc(m.sent[i+1:], func(later tm.Digest) bool { return later.Contract == old.Contract }) {
+			all = append(all, tm.Digest{Contract: old.Contract, Parties: old.Parties})
+		}
+	}
+	m.sent = append(m.sent, all...)
+	for _, each := range all {
 		for _, party := range each.Parties {
 			if other := m.network.managers[party]; other != m {
 				other.digests = append(other.digests, tm.Digest{Contract: each.Contract, Block: each.Block, Digest: each.Digest, Party: m.party})
@@ -212,4 +245,94 @@ func (m *fakeManager) getDigests(request *http.Request) (any, error) {
 		m.network.Lock()
 	}
 	return map[string]any{"cursor": len(m.digests), "digests": m.digests[after:]}, nil
+}
+
+var storedSecret = make([]byte, 32)
+
+// find returns the payload with a name, or a proven one whose hash starts like it.
+func (m *fakeManager) find(name []byte) *tm.Payload {
+	if found := m.payloads[string(name)]; found != nil || len(name) > tm.HashBytes {
+		return found
+	}
+	for hash, payload := range m.payloads {
+		if payload.Proven && strings.HasPrefix(hash, string(name[:min(len(name), taggedBytes)])) {
+			return payload
+		}
+	}
+	return nil
+}
+
+// offerTo gives another manager all payloads that name it as a party.
+func (m *fakeManager) offerTo(other *fakeManager) {
+	for _, hash := range slices.Sorted(maps.Keys(m.payloads)) {
+		var content struct{ Parties []string }
+		if json.Unmarshal(m.payloads[hash].Payload, &content); slices.Contains(content.Parties, other.party) && other.payloads[hash] == nil {
+			other.take([]byte(hash), m.payloads[hash])
+		}
+	}
+}
+
+func (m *fakeManager) keys() []string { return append([]string{m.party}, m.former...) }
+
+// The fake's records are not encrypted, and a signature is only the signer's name. The Python tests cover the real ones.
+func (m *fakeManager) signRecord(request *http.Request) (any, error) {
+	var record tm.Record
+	err := json.NewDecoder(request.Body).Decode(&record)
+	signatures := tm.Signatures{}
+	for _, own := range m.keys() {
+		if slices.Contains(record.Parties, own) {
+			signatures[own] = []byte(own)
+		}
+	}
+	return map[string]any{"signatures": signatures}, err
+}
+
+func (m *fakeManager) wrapRecord(request *http.Request) (any, error) {
+	var signed struct {
+		tm.Record
+		Signatures tm.Signatures
+	}
+	err := json.NewDecoder(request.Body).Decode(&signed)
+	signed.Signers, signed.Secret = slices.Sorted(maps.Keys(signed.Signatures)), []byte(rand.Text())
+	text, _ := json.Marshal(signed.Record)
+	return map[string]any{"record": text}, err
+}
+
+func (m *fakeManager) openRecords(request *http.Request) (any, error) {
+	var asked struct{ Records [][]byte }
+	if err := json.NewDecoder(request.Body).Decode(&asked); err != nil {
+		return nil, err
+	}
+	record := new(tm.Record)
+	if json.Unmarshal(asked.Records[0], record) != nil || !overlaps(record.Parties, m.keys()) {
+		record = nil
+	}
+	return map[string]any{"records": []*tm.Record{record}}, nil
+}
+
+func (m *fakeManager) postMessage(request *http.Request) (any, error) {
+	var sent struct {
+		To   string
+		Body []byte
+	}
+	if err := json.NewDecoder(request.Body).Decode(&sent); err != nil {
+		return nil, err
+	}
+	other := m.network.managers[sent.To]
+	if other.hasLeft || m.hasLeft {
+		return nil, errors.New("no member")
+	}
+	other.messages = append(other.messages, tm.Message{From: m.party, Body: sent.Body})
+	return map[string]any{}, nil
+}
+
+func (m *fakeManager) getMessages(request *http.Request) (any, error) {
+	for len(m.messages) == 0 && request.Context().Err() == nil {
+		m.network.Unlock()
+		time.Sleep(5 * time.Millisecond)
+		m.network.Lock()
+	}
+	messages := m.messages
+	m.messages = nil
+	return map[string]any{"messages": messages}, nil
 }

@@ -11,14 +11,14 @@ import (
 
 func TestConcurrentPayloadsReachOnlyTheirOwnParties(t *testing.T) {
 	n := newNetwork(t, "A", "B", "C")
-	manager := tm.NewClient(n.managers["A"].socket, latestVersion)
+	manager := tm.NewClient(n.managers["A"].socket, version3)
 	const tooLargeForABatch = 16 << 10
 	var all sync.WaitGroup
 	for i := range 300 {
 		all.Go(func() {
 			party, other := []string{"B", "C"}[i%2], []string{"C", "B"}[i%2]
 			payload := fmt.Appendf(make([]byte, i/290*tooLargeForABatch), "payload %d", i)
-			hash, err := manager.Send(t.Context(), payload, "A", []string{party})
+			hash, err := manager.Send(t.Context(), payload, "A", []string{party}, false)
 			n.Lock()
 			defer n.Unlock()
 			if got := n.managers[party].payloads[string(hash)]; err != nil || got == nil || !bytes.Equal(got.Payload, payload) {

@@ -148,14 +148,14 @@ func (w *world) check(party string, x *Node) {
 			if !isParty {
 				value = 0
 			}
-			found, err := x.Storage(contract, common.BytesToHash(word(slot)), block)
+			found, err := x.servedStorage(contract, common.BytesToHash(word(slot)), block)
 			if err != nil || found != common.BytesToHash(word(value)) {
 				w.Errorf("%s, %v, slot %d: %v instead of %d, %v", party, contract, slot, found, value, err)
 			}
 		}
 	}
 	for tx, status := range w.sent {
-		if receipt, err := x.Receipt(tx); err != nil || receipt != nil && receipt.Status != status {
+		if receipt, err := x.servedReceipt(tx); err != nil || receipt != nil && receipt.Status != status {
 			w.Errorf("%s, %v: %+v instead of %d, %v", party, tx, receipt, status, err)
 		}
 	}
@@ -281,7 +281,7 @@ func TestKilled(t *testing.T) {
 		}
 		t.Fatal(x.Run(t.Context()))
 	}
-	w := newWorld(t, latestVersion)
+	w := newWorld(t, version3)
 	store := t.TempDir()
 	for range 8 {
 		process := exec.Command(os.Args[0], "-test.run=^TestKilled$")

@@ -27,7 +27,9 @@ import (
 
 func init() {
 	partSize, handoverRetry = 64, 50*time.Millisecond
-	maxUndoneKeys = 5
+	maxUndoneKeys, attachmentPartBytes = 5, 100
+	keeperPoll, turnLength, firstRetry, untaggedQuiet = 20*time.Millisecond, 200*time.Millisecond, 50*time.Millisecond, 50*time.Millisecond
+	repeatInterval = 100 * time.Millisecond
 	maxUnknownContracts, rereadDelay = 5, 50*time.Millisecond
 }
 
@@ -40,6 +42,9 @@ type network struct {
 	keys   []*ecdsa.PrivateKey
 	nonces map[common.Address]uint64
 
+	mining    sync.Mutex
+	published uint64 // nonce of the account that sends the records
+
 	sync.Mutex
 	managers map[string]*fakeManager
 }
@@ -47,6 +52,7 @@ type network struct {
 // allAmsterdam runs the tests under the rules of Amsterdam: go test ./internal/private -amsterdam
 var allAmsterdam = flag.Bool("amsterdam", false, "start every chain with the Amsterdam fork")
 
+// newNetwork returns a network whose parties declare version 3, and so use no tags; see upgrade.
 func newNetwork(t *testing.T, parties ...string) *network {
 	if *allAmsterdam {
 		return newForkingNetwork(t, new(uint64), parties...)
@@ -61,7 +67,7 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 	n := &network{T: t, geth: filepath.Join(t.TempDir(), "geth.ipc"), config: &config,
 		nonces: map[common.Address]uint64{}, managers: map[string]*fakeManager{}}
 	alloc := types.GenesisAlloc{}
-	for i := range 4 {
+	for i := range 5 {
 		key, _ := crypto.ToECDSA(common.LeftPadBytes([]byte{byte(i + 1)}, 32))
 		n.keys = append(n.keys, key)
 		alloc[crypto.PubkeyToAddress(key.PublicKey)] = types.Account{Balance: new(big.Int).Lsh(common.Big1, 90)}
@@ -78,6 +84,75 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 		n.managers[party] = n.manager(party)
 	}
 	return n
+}
+
+// upgrade makes all parties declare version 4.
+func (n *network) upgrade(executors ...*Node) *network {
+	for party := range n.managers {
+		n.edit(party, func(m *fakeManager) { m.version = version4 }, executors...)
+	}
+	return n
+}
+
+// publishRecord is the Publisher of all nodes. It adds a block at once, as its callers wait for one.
+func (n *network) publishRecord(_ context.Context, data []byte, _ common.Address) (common.Hash, error) {
+	n.mining.Lock()
+	defer n.mining.Unlock()
+	tx := types.MustSignNewTx(n.keys[4], types.LatestSigner(n.config), &types.DynamicFeeTx{
+		ChainID: n.config.ChainID, Nonce: n.published, To: &MarkerAddress, Data: data, Gas: 500_000,
+		GasFeeCap: big.NewInt(1e11), GasTipCap: big.NewInt(2e9),
+	})
+	n.published++
+	defer n.chain.Commit()
+	return tx.Hash(), n.chain.Client().SendTransaction(context.Background(), tx)
+}
+
+// deliverNow delivers a transaction that has its nonce, and returns the data of its marker.
+func (x *Node) deliverNow(ctx context.Context, t *Transaction, from string, to []string) ([]byte, error) {
+	t.HasNonce = true
+	markerFor, err := x.Prepare(ctx, t, from, to)
+	if err != nil {
+		return nil, err
+	}
+	return markerFor(ctx, t.Nonce)
+}
+
+// enter passes the gate, which waits only for a node that is syncing.
+func (x *Node) enter(block uint64, scope Scope) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), recoveryWait)
+	defer cancel()
+	x.await(ctx, func() bool { err = x.Judge(block, scope); return ReasonOf(err) != ReasonSyncing })
+	if err == ErrPublic {
+		return nil
+	}
+	return err
+}
+
+// servedStorage reads a slot through the gate.
+func (x *Node) servedStorage(a common.Address, slot common.Hash, block uint64) (common.Hash, error) {
+	if err := x.enter(block, Scope{Addresses: []common.Address{a}}); err != nil {
+		return common.Hash{}, err
+	}
+	return x.Storage(a, slot, block)
+}
+
+// servedReceipt reads a receipt through the gate.
+func (x *Node) servedReceipt(tx common.Hash) (*Receipt, error) {
+	var public *types.Receipt
+	for range 100 { // geth indexes a block's transactions a moment after it
+		if err := x.chain.geth.Call(&public, "eth_getTransactionReceipt", tx); err == nil {
+			break
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	if public == nil {
+		return nil, nil
+	}
+	block := public.BlockNumber.Uint64()
+	if err := x.enter(block, Scope{Transaction: &tx}); err != nil {
+		return nil, err
+	}
+	return x.Receipt(tx, block)
 }
 
 // contractOfAAndB starts the parties A, B and C, and has A create a contract with B. C runs the given payload version.
@@ -121,11 +196,11 @@ func (n *network) public(i int, to *common.Address, data []byte) *types.Transact
 	return tx
 }
 
-// private seals a transaction at a node and publishes its marker.
+// private delivers a transaction at a node and publishes its marker.
 func (n *network) private(x *Node, i int, to *common.Address, data []byte, parties ...string) (common.Hash, common.Address) {
 	n.Helper()
 	t := &Transaction{From: n.account(i), Nonce: n.nonces[n.account(i)], To: to, Data: data, Gas: 5_000_000}
-	hash, err := x.Seal(context.Background(), t, "", parties)
+	hash, err := x.deliverNow(context.Background(), t, "", parties)
 	if err != nil {
 		n.Fatal(err)
 	}
@@ -135,13 +210,13 @@ func (n *network) private(x *Node, i int, to *common.Address, data []byte, parti
 // force sends a transaction of the given version without the sender's checks.
 func (n *network) force(x *Node, i int, t Transaction) (common.Hash, common.Address) {
 	n.Helper()
-	t.From, t.Nonce, t.Gas, t.Version = n.account(i), n.nonces[n.account(i)], 5_000_000, cmp.Or(t.Version, latestVersion)
+	t.From, t.Nonce, t.Gas, t.Version = n.account(i), n.nonces[n.account(i)], 5_000_000, cmp.Or(t.Version, version3)
 	identity, err := x.Manager.Identity(n.Context())
 	if err != nil {
 		n.Fatal(err)
 	}
 	text, _ := t.encode()
-	hash, err := x.Manager.Send(n.Context(), text, identity.Keys[0], without(t.Parties, identity.Keys[0]))
+	hash, err := x.Manager.Send(n.Context(), text, identity.Keys[0], without(t.Parties, identity.Keys[0]), false)
 	if err != nil {
 		n.Fatal(err)
 	}
@@ -197,7 +272,7 @@ func (n *network) wantValue(contract common.Address, slot, want uint64, executor
 // node opens the executor of a party.
 func (n *network) node(party, store string) *Node {
 	n.Helper()
-	x, err := Open(Settings{Geth: n.geth, Manager: n.managers[party].socket, Store: store})
+	x, err := Open(Settings{Geth: n.geth, Manager: n.managers[party].socket, Store: store, Publish: n.publishRecord})
 	if err != nil {
 		n.Fatal(err)
 	}
@@ -235,7 +310,9 @@ func (n *network) running(party string) *Node {
 // commit adds a block, and waits until the executors have run it.
 func (n *network) commit(executors ...*Node) uint64 {
 	n.Helper()
+	n.mining.Lock()
 	n.chain.Commit()
+	n.mining.Unlock()
 	block, err := n.chain.Client().BlockNumber(context.Background())
 	if err != nil {
 		n.Fatal(err)
@@ -257,7 +334,7 @@ func (n *network) wait(x *Node, block uint64) {
 
 func (n *network) receipt(x *Node, tx common.Hash) *Receipt {
 	n.Helper()
-	receipt, err := x.Receipt(tx)
+	receipt, err := x.servedReceipt(tx)
 	if err != nil || receipt == nil {
 		n.Fatalf("receipt %v, error %v", receipt, err)
 	}

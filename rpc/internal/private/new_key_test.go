@@ -30,7 +30,7 @@ func TestNewKeyKeepsContractsHistoryAndChainID(t *testing.T) {
 
 	x := n.rotate("A", "N", b)
 	for _, transaction := range []*Transaction{{To: &alone}, {Data: box}} {
-		_, err := x.Seal(t.Context(), transaction, "A", nil)
+		_, err := x.deliverNow(t.Context(), transaction, "A", nil)
 		n.wantError(err, "a former key of this node")
 	}
 	proposal, plan := n.propose(x, replacing("A", "N", shared))

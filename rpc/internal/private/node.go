@@ -1,10 +1,13 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path/filepath"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/lru"
@@ -21,9 +24,10 @@ type Node struct {
 	*Reader
 	*Sender
 	*Changes
+	*Keeper
 	Manager *tm.Client
 
-	agreement *agreement
+	*agreement
 }
 
 // Open opens the store, and connects to geth. The node's transaction manager may still be starting.
@@ -38,33 +42,63 @@ func Open(settings Settings) (*Node, error) {
 		return nil, err
 	}
 	manager := tm.NewClient(settings.Manager, latestVersion)
-	public := &chain{geth: geth, manager: manager, rulesContract: settings.RulesContract, idleTime: settings.IdleTime}
+	public := &chain{geth: geth, manager: manager, registry: &l.registry, rulesContract: settings.RulesContract, idleTime: settings.IdleTime}
 	agreed := newAgreement(l, manager)
 	agreed.markerAccounts = settings.MarkerAccounts
 	if err := agreed.loadShared(settings.Store); err != nil {
 		geth.Close()
 		return nil, errors.Join(err, l.store.close())
 	}
-	handing := make(chan struct{}, 1)
-	handOver := func() { wake(handing) }
+	handing, keeping := make(chan struct{}, 1), make(chan struct{}, 1)
+	onDecision := func() { wake(handing); wake(keeping) }
 	x := &Executor{
-		ledger: l, chain: public, geth: geth, manager: manager, agreement: agreed, onApproved: handOver, path: settings.Store,
-		moved: make(chan struct{}), subscribers: map[chan Block]bool{},
+		ledger: l, chain: public, geth: geth, manager: manager, agreement: agreed, onDecision: onDecision, path: settings.Store,
+		always: settings.Always, resumeFrom: 1, subscribers: map[chan Block]bool{},
 	}
-	agreed.height, agreed.onCurrent, agreed.onMembers = public.height, x.endSyncing, handOver
+	agreed.height, agreed.onCurrent, agreed.onMembers = public.height, x.endSyncing, onDecision
 	changes := &Changes{
 		ledger: l, chain: public, manager: manager, agreement: agreed, rerun: x.rerun, handing: handing,
 		warned: lru.NewCache[common.Address, []Warning](maxCachedWarnings), stagingPath: filepath.Join(settings.Store, "import"),
 		stagingSecret: settings.Secret,
 	}
-	sender := &Sender{
-		ledger: l, chain: public, manager: manager, agreement: agreed, changes: changes, always: settings.Always,
-		callers: lru.NewCache[common.Address, bool](maxCachedCallers),
+	keeper := &Keeper{
+		ledger: l, chain: public, manager: manager, executor: x, agreement: agreed, changes: changes, publish: settings.Publish, wake: keeping,
+		answers: map[requestID]chan consentMessage{}, attempts: map[common.Hash]*attempt{},
+		invited: map[common.Hash][]string{}, sentUntagged: map[common.Hash]time.Time{},
 	}
+	sender := &Sender{ledger: l, chain: public, manager: manager, agreement: agreed, changes: changes, keeper: keeper, always: settings.Always}
 	reader := &Reader{
 		ledger: l, chain: public, manager: manager, agreement: agreed, lastParties: lru.NewCache[uint64, []string](maxCachedGroups),
 	}
-	return &Node{l, public, x, reader, sender, changes, manager, agreed}, nil
+	return &Node{l, public, x, reader, sender, changes, keeper, manager, agreed}, nil
+}
+
+// Status returns the node's progress and problems.
+func (n *Node) Status() Status {
+	status := Status{
+		Recovery: n.recoveryStatus(), Stopped: n.allStopped(), Held: n.describeHolds(), NotFinal: n.describeNotFinal(),
+		Lacking: []Lacking{}, Failing: orEmpty(n.failing()), Reason: ReasonOf(n.Judge(n.Block(), Scope{AllGroups: true})),
+	}
+	for _, text := range n.failingHandovers.Range {
+		status.Failing = append(status.Failing, text.(string))
+	}
+	slices.Sort(status.Failing)
+	for _, m := range n.Manager.LastIdentity().Members {
+		if m.IsMember && m.Lacks > 0 {
+			status.Lacking = append(status.Lacking, Lacking{m.Key, n.Manager.Names(m.Key)[0], m.Lacks, int64(m.LacksSince)})
+		}
+	}
+	incidents, err := n.store.incidents()
+	n.lock.RLock()
+	defer n.lock.RUnlock()
+	status.Block, status.Head, status.Syncing = n.head.Number, n.present, !n.synced
+	status.Contracts, status.Incidents = len(n.contracts)-len(n.extensions), incidents
+	if problem := cmp.Or(n.problem, err); problem != nil {
+		status.Problem, status.Reason = problem.Error(), ReasonFailed
+	} else if status.Reason == "" && len(status.Stopped) > 0 {
+		status.Reason = ReasonStopped
+	}
+	return status
 }
 
 // Run follows the chain until ctx ends. It returns only errors that a retry cannot fix.
@@ -75,7 +109,8 @@ func (n *Node) Run(ctx context.Context) error {
 	defer cancel()
 	return n.follow(ctx, func() {
 		others.Go(func() { n.agreement.run(ctx) })
-		others.Go(func() { n.handOver(ctx) })
+		others.Go(func() { n.Changes.handOver(ctx) })
+		others.Go(func() { n.keep(ctx) })
 	})
 }
 

@@ -23,13 +23,13 @@ func partiesOf(keys ...string) []string {
 func union(lists ...[]string) []string { return partiesOf(slices.Concat(lists...)...) }
 
 // without returns a copy of keys that lacks the excluded keys.
-func without(keys []string, excluded ...string) []string {
-	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return slices.Contains(excluded, key) })
+func without[T comparable](keys []T, excluded ...T) []T {
+	return slices.DeleteFunc(slices.Clone(keys), func(key T) bool { return slices.Contains(excluded, key) })
 }
 
 // isSet reports whether keys are sorted and have no duplicates.
 func isSet(keys []string) bool { return slices.Equal(keys, union(keys)) }
 
-func isSubset(keys, of []string) bool { return len(without(keys, of...)) == 0 }
+func isSubset[T comparable](keys, of []T) bool { return len(without(keys, of...)) == 0 }
 
 func overlaps(a, b []string) bool { return len(without(a, b...)) < len(a) }

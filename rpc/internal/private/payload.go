@@ -17,7 +17,8 @@ const (
 	version1      = 1
 	version2      = 2
 	version3      = 3 // has the rules of version 2, and proposals that move a group; only these are sent with it
-	latestVersion = version3
+	version4      = 4 // has a tag in its marker, and reads only final groups
+	latestVersion = version4
 )
 
 // payloadV1 is the JSON that a marker's hash stands for.
@@ -37,6 +38,13 @@ type payloadV2 struct {
 	options
 	Signed     hexutil.Bytes `json:"signed,omitempty"`
 	GroupChain bool          `json:"groupChain,omitempty"`
+}
+
+// payloadV4 adds the fields of version 4. Its nonce only informs: the tag ties the payload to its marker.
+type payloadV4 struct {
+	payloadV2
+	Seen      hexutil.Uint64 `json:"seen,omitempty"`
+	StoredKey []byte         `json:"storedKey,omitempty"`
 }
 
 // options are the fields of version 2 that a transaction with a stored payload can have too.
@@ -66,7 +74,7 @@ func (t *Transaction) encode() ([]byte, error) {
 	if t.Signed != nil {
 		base.To, base.Data, base.Gas = nil, nil, 0
 	}
-	return json.Marshal(payloadV2{base, t.options(), t.Signed, t.GroupChain})
+	return json.Marshal(payloadV4{payloadV2{base, t.options(), t.Signed, t.GroupChain}, hexutil.Uint64(t.Seen), t.storedKey})
 }
 
 // encodeTerms returns the terms of a stored payload.
@@ -79,16 +87,18 @@ func (t *Transaction) encodeTerms() ([]byte, error) {
 
 // decode returns the transaction in a marker's payload, or nil if the payload is malformed or has an unknown version.
 func decode(text []byte) *Transaction {
-	var p payloadV2
-	if json.Unmarshal(text, &p) != nil || p.Version < version2 || p.Version > latestVersion {
-		p = payloadV2{} // version 1 ignores the newer fields, whatever they hold
-		if json.Unmarshal(text, &p.payloadV1) != nil || p.Version != version1 {
-			return nil
-		}
+	var p payloadV4
+	// Each version ignores the fields of later ones, whatever they hold.
+	readsAs := func(fields any, first, last int) bool {
+		p = payloadV4{}
+		return json.Unmarshal(text, fields) == nil && first <= p.Version && p.Version <= last
+	}
+	if !readsAs(&p, version4, version4) && !readsAs(&p.payloadV2, version2, version3) && !readsAs(&p.payloadV1, version1, version1) {
+		return nil
 	}
 	t := &Transaction{
 		Version: p.Version, From: p.From, Nonce: uint64(p.Nonce), To: p.To, Data: p.Data, Gas: uint64(p.Gas), Parties: p.Parties,
-		GroupChain: p.GroupChain,
+		GroupChain: p.GroupChain, Seen: uint64(p.Seen), storedKey: p.StoredKey,
 	}
 	t.setOptions(p.options)
 	if len(p.Signed) > 0 {
@@ -99,8 +109,9 @@ func decode(text []byte) *Transaction {
 	return t
 }
 
-// decodeStored returns the transaction for a stored payload, or nil if its terms are malformed or have an unknown version.
-func decodeStored(tx *types.Transaction, sender common.Address, found *tm.Sealed) *Transaction {
+// decodeStored returns the transaction for a stored payload, or nil if its terms are malformed or have a later version
+// than 3. Those come with an announcement.
+func decodeStored(tx *types.Transaction, sender common.Address, found *tm.Payload) *Transaction {
 	t := &Transaction{
 		Version: version1, From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: found.Payload, Gas: tx.Gas(), Parties: found.Parties,
 	}
@@ -108,7 +119,7 @@ func decodeStored(tx *types.Transaction, sender common.Address, found *tm.Sealed
 		return t
 	}
 	var agreed terms
-	if json.Unmarshal(found.Terms, &agreed) != nil || agreed.Version < version2 || agreed.Version > latestVersion {
+	if json.Unmarshal(found.Terms, &agreed) != nil || agreed.Version < version2 || agreed.Version > version3 {
 		return nil
 	}
 	t.Version = agreed.Version

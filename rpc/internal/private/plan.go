@@ -22,14 +22,12 @@ type Changes struct {
 	*ledger
 	chain     *chain
 	manager   *tm.Client
-	agreement interface {
-		checker
-		isBehindWith(contract common.Address) bool
-		allStopped() []Stopped
-	}
-	rerun   func(block uint64)                    // makes the executor run a block again
-	handing chan struct{}                         // wakes handOver
-	warned  *lru.Cache[common.Address, []Warning] // by proposal
+	agreement *agreement
+	rerun     func(block uint64)                    // makes the executor run a block again
+	handing   chan struct{}                         // wakes handOver
+	warned    *lru.Cache[common.Address, []Warning] // by proposal
+
+	failingHandovers sync.Map // texts, by proposal
 
 	stagingPath   string
 	stagingSecret []byte
@@ -177,6 +175,17 @@ func (c *Changes) checkApproval(ctx context.Context, identity *tm.Identity, p *p
 		}
 		return fmt.Errorf("%s is not a member of the network", party)
 	}
+	if err := checkNewParties(identity, p.joining()); err != nil {
+		return err
+	}
+	for _, parties := range [][]string{p.Before, p.after(), p.parties()} {
+		if p.isTagged || !c.registry.standing(partiesHash(parties)).wasOpened() {
+			continue
+		} else if len(identity.Outdated(p.voters(), version4)) == 0 {
+			return errFinalGroup
+		}
+		return errOutdated(c.manager, "a change that concerns the final group of "+c.manager.ListNames(parties), p.voters(), version4)
+	}
 	if err := c.checkMove(identity, p); err != nil {
 		return err
 	}
@@ -194,7 +203,7 @@ func (c *Changes) checkApproval(ctx context.Context, identity *tm.Identity, p *p
 	if len(p.Leave) > 0 { // the way out for a contract that is stopped for good
 		return nil
 	}
-	return c.agreement.check(p.Contracts...)
+	return c.agreement.check(ctx, Scope{Addresses: p.Contracts})
 }
 
 const codesPerBatch = 100

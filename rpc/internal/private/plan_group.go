@@ -76,17 +76,18 @@ func (c *Changes) affectedBy(p *proposal) (a affected, err error) {
 	return a, err
 }
 
-// planGroup decides whether a change moves its group. Unless the request says otherwise, it does so if that changes no
-// contract's chain id and all voters run the version for it.
+// planGroup chooses a change's version, and decides whether it moves its group. Unless the request says otherwise, it does so if
+// that changes no contract's chain id and all voters run the version for it.
 func (c *Changes) planGroup(ctx context.Context, p *proposal, keepChainID *bool) error {
+	version, err := c.manager.CommonVersion(ctx, p.voters(), version4)
+	if p.isTagged = version >= version4; err != nil {
+		return err
+	}
 	if p.isImport() || keepChainID != nil && !*keepChainID {
 		return nil
 	}
 	if keepChainID == nil {
-		if a, err := c.affectedBy(p); err != nil || len(a.moving) == 0 || len(a.staying)+len(a.resident) > 0 {
-			return err
-		}
-		if version, err := c.manager.CommonVersion(ctx, p.voters(), version3); err != nil || version < version3 {
+		if a, err := c.affectedBy(p); err != nil || version < version3 || len(a.moving) == 0 || len(a.staying)+len(a.resident) > 0 {
 			return err
 		}
 	}
@@ -149,9 +150,7 @@ func (c *Changes) groupAfter(p *proposal) (*GroupAfter, error) {
 				"chain id become invalid there", listContracts(contracts), fmt.Sprintf(format, values...)))
 		}
 	}
-	names := func(parties []string) string {
-		return tm.JoinWithAnd(slices.Sorted(slices.Values(c.manager.Names(parties...))))
-	}
+	names := c.manager.ListNames
 	switch outdated := identity.Outdated(p.voters(), version3); {
 	case p.movesGroup():
 		after = p.groupAfter().describe(c.chain.ChainConfig().ChainID, p.after())

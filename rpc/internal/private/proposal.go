@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/tm"
@@ -30,7 +31,9 @@ type proposal struct {
 	// other fields there.
 	Group common.Hash `rlp:"-"`
 
-	isExtension bool // of version 1
+	isExtension bool        // of version 1
+	isTagged    bool        // of version 4
+	codeHash    common.Hash // set by decodeProposal
 }
 
 // departure is a party that leaves.
@@ -61,6 +64,8 @@ func (p *proposal) version() int {
 	switch {
 	case p.isExtension:
 		return version1
+	case p.isTagged:
+		return version4
 	case p.movesGroup():
 		return version3
 	}
@@ -79,8 +84,8 @@ func (p *proposal) encode() []byte {
 		return append([]byte{notCode}, text...)
 	}
 	text, _ := rlp.EncodeToBytes(p)
-	if p.movesGroup() {
-		return slices.Concat([]byte{notCode, version3}, p.Group[:], text)
+	if p.version() >= version3 {
+		return slices.Concat([]byte{notCode, byte(p.version())}, p.Group[:], text)
 	}
 	return slices.Concat([]byte{notCode, version2}, text)
 }
@@ -90,9 +95,11 @@ func (p *proposal) encode() []byte {
 func decodeProposal(code []byte, parties []string) *proposal {
 	var p proposal
 	text, ok := bytes.CutPrefix(code, []byte{notCode, version2})
-	if rest, moves := bytes.CutPrefix(code, []byte{notCode, version3}); moves && len(rest) > common.HashLength {
-		p.Group, text = common.Hash(rest), rest[common.HashLength:]
-		ok = p.movesGroup()
+	for _, version := range []byte{version3, version4} {
+		if rest, has := bytes.CutPrefix(code, []byte{notCode, version}); has && len(rest) > common.HashLength {
+			p.Group, p.isTagged, text = common.Hash(rest), version == version4, rest[common.HashLength:]
+			ok, p.codeHash = p.movesGroup() || p.isTagged, crypto.Keccak256Hash(code)
+		}
 	}
 	if ok {
 		if rlp.DecodeBytes(text, &p) != nil {
@@ -177,6 +184,25 @@ func (p *proposal) renews(identity *tm.Identity, party string) bool {
 // parties returns the parties of the proposal itself. They include absent parties, which so learn of their removal if they
 // become members again.
 func (p *proposal) parties() []string { return union(p.Before, p.joining()) }
+
+// id identifies a proposal of version 4 in decisions. The proposal must have been decoded from its account's code.
+func (p *proposal) id(address common.Address) common.Hash {
+	return crypto.Keccak256Hash(address[:], p.codeHash[:])
+}
+
+// concerns reports whether the change takes contracts from some parties, or gives them any.
+func (p *proposal) concerns(parties []string) bool {
+	return slices.Equal(p.Before, parties) || slices.Equal(p.after(), parties)
+}
+
+// audience returns the parties of the transactions that propose and vote. Absent parties cannot open a group, so since version 4
+// they learn of the change from its decision.
+func (p *proposal) audience() []string {
+	if p.isTagged {
+		return p.voters()
+	}
+	return p.parties()
+}
 
 // voters returns the parties that have to approve.
 func (p *proposal) voters() []string { return without(p.parties(), p.absent()...) }

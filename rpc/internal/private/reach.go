@@ -28,21 +28,21 @@ func (s *Sender) checkReach(ctx context.Context, t Transaction) error {
 }
 
 // mayReachOthers reports whether a transaction to a contract, or a creation, can involve a further contract.
-func (s *Sender) mayReachOthers(contract *common.Address) (bool, error) {
+func (l *ledger) mayReachOthers(contract *common.Address) (bool, error) {
 	if contract == nil {
 		return true, nil
 	}
-	if reaches, ok := s.callers.Get(*contract); ok {
+	if reaches, ok := l.callers.Get(*contract); ok {
 		return reaches, nil
 	}
-	state, done := s.latestState()
+	state, done := l.latestState()
 	defer done()
 	_, code, err := state.contractWithCode(*contract)
 	if err != nil {
 		return false, err
 	}
 	reaches := reachesOthers(code)
-	s.callers.Add(*contract, reaches)
+	l.callers.Add(*contract, reaches)
 	return reaches, nil
 }
 

@@ -1,9 +1,7 @@
 package private
 
 import (
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -22,16 +20,13 @@ type Reader struct {
 	*ledger
 	chain     *chain
 	manager   *tm.Client
-	agreement checker
+	agreement *agreement
 
 	lastParties *lru.Cache[uint64, []string] // by the chain id of their group, which may have moved since
 }
 
-// readContract reads from the state after a block, unless the contract is stopped.
-func readContract[T any](r *Reader, a common.Address, block uint64, read func(*privateState) (T, error)) (value T, err error) {
-	if err := r.agreement.check(a); err != nil {
-		return value, err
-	}
+// readState reads from the state after a block.
+func readState[T any](r *Reader, block uint64, read func(*privateState) (T, error)) (value T, err error) {
 	state, done, err := r.at(block)
 	if err != nil {
 		return value, err
@@ -42,7 +37,7 @@ func readContract[T any](r *Reader, a common.Address, block uint64, read func(*p
 
 // Code returns the code of a private contract after a block.
 func (r *Reader) Code(a common.Address, block uint64) ([]byte, error) {
-	return readContract(r, a, block, func(state *privateState) ([]byte, error) {
+	return readState(r, block, func(state *privateState) ([]byte, error) {
 		_, code, err := state.contractWithCode(a)
 		return code, err
 	})
@@ -50,12 +45,12 @@ func (r *Reader) Code(a common.Address, block uint64) ([]byte, error) {
 
 // Storage returns the value of a private contract's slot after a block.
 func (r *Reader) Storage(a common.Address, slot common.Hash, block uint64) (common.Hash, error) {
-	return readContract(r, a, block, func(state *privateState) (common.Hash, error) { return state.slot(a, slot) })
+	return readState(r, block, func(state *privateState) (common.Hash, error) { return state.slot(a, slot) })
 }
 
 // Nonce returns the nonce of a private contract after a block.
 func (r *Reader) Nonce(a common.Address, block uint64) (uint64, error) {
-	return readContract(r, a, block, func(state *privateState) (uint64, error) {
+	return readState(r, block, func(state *privateState) (uint64, error) {
 		contract, err := state.account(a)
 		if err != nil || contract == nil {
 			return 0, err
@@ -66,7 +61,7 @@ func (r *Reader) Nonce(a common.Address, block uint64) (uint64, error) {
 
 // StorageRoot returns the root that a private contract's storage trie would have after a block.
 func (r *Reader) StorageRoot(a common.Address, block uint64) (common.Hash, error) {
-	return readContract(r, a, block, func(state *privateState) (common.Hash, error) {
+	return readState(r, block, func(state *privateState) (common.Hash, error) {
 		return state.storageRoot(a)
 	})
 }
@@ -88,30 +83,24 @@ func (s *privateState) storageRoot(a common.Address) (common.Hash, error) {
 
 // Receipt returns the receipt of a private transaction by the marker's hash, or nil if this node has none. Callers share the
 // receipt, and must not change it.
-func (r *Reader) Receipt(tx common.Hash) (*Receipt, error) {
+func (r *Reader) Receipt(tx common.Hash, block uint64) (*Receipt, error) {
 	r.lock.RLock()
-	at, err := read(r.store.db, key(markerKey, tx[:]))
-	var receipts map[common.Hash]*Receipt
-	if err == nil && at != nil {
-		receipts, err = r.receiptsOf(binary.BigEndian.Uint64(at))
-	}
-	r.lock.RUnlock()
-	if err != nil || at == nil {
-		return nil, err
-	}
-	if receipt := receipts[tx]; receipt != nil {
-		return receipt, r.agreement.check(receipt.contracts()...)
-	}
-	return nil, fmt.Errorf("the private state lacks the receipt of %v", tx)
+	defer r.lock.RUnlock()
+	found, err := r.resultsOf(block)
+	return found.receipts[tx], err
 }
 
-// Results returns the receipts and logs of a block that has run. Unlike Receipt, it also answers for stopped contracts, as
-// these must not make whole blocks unreadable.
+// NeedsTags reports whether only tagged transactions could change a contract in a block.
+func (r *Reader) NeedsTags(a common.Address, block uint64) (bool, error) {
+	return readState(r, block-1, func(state *privateState) (bool, error) { return r.registry.isProtected(state, a) })
+}
+
+// Results returns the receipts and logs of a block that has run.
 func (r *Reader) Results(block uint64) (Block, error) {
 	r.lock.RLock()
 	defer r.lock.RUnlock()
 	if block > r.head.Number {
-		return Block{}, fmt.Errorf("the private transactions of block %d have not run yet", block)
+		return Block{}, errNotRun(block)
 	}
 	var found record
 	_, err := r.store.load(key(blockKey, number(block)), &found)
@@ -127,35 +116,12 @@ func (r *Receipt) SignedFor(chainID uint64) *types.Transaction {
 	return tx
 }
 
-// LogsFor returns the logs as the group with a chain id sees them: those of its signed transactions have the signer's hash.
-func (b Block) LogsFor(chainID uint64) []*types.Log {
-	signed := map[common.Hash]common.Hash{}
-	for _, receipt := range b.Receipts {
-		if tx := receipt.SignedFor(chainID); tx != nil {
-			signed[receipt.Transaction] = tx.Hash()
-		}
-	}
-	logs := slices.Clone(b.Logs)
-	for i, log := range logs {
-		if hash, isSigned := signed[log.TxHash]; isSigned {
-			renamed := *log
-			renamed.TxHash = hash
-			logs[i] = &renamed
-		}
-	}
-	return logs
-}
-
 // Creation returns the hash of the transaction that created a private contract. It is nil if another contract did so, or if this
 // node got the contract later.
 func (r *Reader) Creation(a common.Address) (*common.Hash, error) {
 	r.lock.RLock()
 	defer r.lock.RUnlock()
-	var first uint64
-	err := each(r.store.db, key(accountKey, a[:]), nil, func(versioned, _ []byte) (bool, error) {
-		_, first = versionOf(versioned) // the oldest comes last
-		return true, nil
-	})
+	first, err := r.store.firstBlockOf(a)
 	if err != nil {
 		return nil, err
 	}
@@ -164,6 +130,15 @@ func (r *Reader) Creation(a common.Address) (*common.Hash, error) {
 		return nil, err
 	}
 	return found.creation(a), nil
+}
+
+// firstBlockOf returns the block in which this node got a contract.
+func (s *store) firstBlockOf(a common.Address) (first uint64, err error) {
+	err = each(s.db, key(accountKey, a[:]), nil, func(versioned, _ []byte) (bool, error) {
+		_, first = versionOf(versioned) // the oldest comes last
+		return true, nil
+	})
+	return first, err
 }
 
 // creation returns the hash of the block's transaction that created a contract directly, or nil.
@@ -192,9 +167,13 @@ func (r *Receipt) contracts() (found []common.Address) {
 // block fills in the fields of receipts and logs that are stored once for the whole block, and returns the logs.
 func (r *record) block(number uint64, isRemoved bool) Block {
 	all := Block{Number: number, Hash: r.Hash, Receipts: r.Receipts, Removed: isRemoved}
-	index := uint(firstLog)
+	untagged := uint(firstLog)
 	for _, receipt := range r.Receipts {
 		receipt.Block, receipt.BlockHash = number, r.Hash
+		index := firstTaggedLog(receipt.Index)
+		if receipt.Group == (common.Hash{}) {
+			index, untagged = untagged, untagged+uint(len(receipt.Logs))
+		}
 		for _, log := range receipt.Logs {
 			log.BlockNumber, log.BlockHash, log.BlockTimestamp = number, r.Hash, r.Time
 			log.TxHash, log.TxIndex, log.Index, log.Removed = receipt.Transaction, receipt.Index, index, isRemoved

@@ -2,7 +2,6 @@ package private
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -43,7 +42,6 @@ type recovery struct {
 	startClock uint64                    // the manager's clock in its first answer
 	current    map[string]bool           // by key; this node's own keys are current once it has run the chain
 	owners     map[common.Address]string // see ownersOf; kept up to date until the node is current with all
-	progressed chan struct{}             // closed when the fields above change
 	rewinds    int                       // number of times that blocks were undone
 	suspects   map[string]bool           // members to compare with again, because digests differ
 	wake       chan struct{}
@@ -51,7 +49,7 @@ type recovery struct {
 
 func newRecovery() recovery {
 	return recovery{
-		current: map[string]bool{}, progressed: make(chan struct{}), suspects: map[string]bool{}, wake: make(chan struct{}, 1),
+		current: map[string]bool{}, suspects: map[string]bool{}, wake: make(chan struct{}, 1),
 	}
 }
 
@@ -73,6 +71,9 @@ func (a *agreement) followComparisons(ctx context.Context) {
 			} else {
 				a.onCurrent(ctx)
 			}
+			a.lock.Lock()
+			a.wakeWaiters()
+			a.lock.Unlock()
 			a.compareWithSuspects(ctx)
 		}
 		select {
@@ -134,8 +135,6 @@ func (a *agreement) updateRecovery(identity *tm.Identity, current map[string]boo
 		r.owners = ownersOf(identity, a.markerAccounts)
 	}
 	a.unopened.forget(func(sender common.Address) bool { return isCurrent || current[r.owners[sender]] })
-	close(r.progressed)
-	r.progressed = make(chan struct{})
 	wake(a.wake) // digests may have been held back
 	return slices.ContainsFunc(identity.Members, r.isBehind)
 }
@@ -187,10 +186,10 @@ func (r *recovery) isCurrent() bool {
 	return r.identity != nil && !slices.ContainsFunc(r.identity.Members, func(m tm.Member) bool { return m.IsMember && !r.current[m.Key] })
 }
 
-// recoveryStatus returns the recovery for Executor.Status.
+// recoveryStatus returns the recovery for the status.
 func (a *agreement) recoveryStatus() Recovery {
-	a.mu.RLock()
-	defer a.mu.RUnlock()
+	a.rLockAll()
+	defer a.rUnlockAll()
 	r := &a.recovery
 	status := Recovery{Behind: []string{}, NotCompared: []NotCompared{}}
 	if r.identity == nil {
@@ -201,52 +200,17 @@ func (a *agreement) recoveryStatus() Recovery {
 		if r.isBehind(member) {
 			status.Behind = append(status.Behind, member.Key)
 		} else if member.IsMember && member.Comparison == tm.ComparisonFailed {
-			status.NotCompared = append(status.NotCompared, NotCompared{member.Key, member.Name, member.Problem, a.mayLackFrom(member.Key)})
+			mayLack := a.mayLackFrom(member.Key) && a.mayHaveUntagged() != nil
+			status.NotCompared = append(status.NotCompared, NotCompared{member.Key, member.Name, member.Problem, mayLack})
 		}
 	}
 	return status
-}
-
-// awaitCurrent waits while payloads for one of these contracts may be on their way. It fails if that takes too long, or if
-// blocks have run again meanwhile, as the caller may have read the old state. A party that does not answer delays nothing; see
-// checkComplete.
-func (a *agreement) awaitCurrent(contracts ...common.Address) error {
-	r := &a.recovery
-	var timeout <-chan time.Time
-	var rewinds int
-	var waitedFor common.Address
-	for {
-		a.rLockAll()
-		i := slices.IndexFunc(contracts, a.isContractBehind)
-		progressed, rewindsNow := r.progressed, r.rewinds
-		a.rUnlockAll()
-		if i < 0 {
-			if timeout != nil && rewindsNow != rewinds {
-				return fmt.Errorf("this node was behind with the private contract %v, and has just caught up: try again", waitedFor)
-			}
-			return nil
-		}
-		if timeout == nil {
-			timeout, rewinds, waitedFor = time.After(recoveryWait), rewindsNow, contracts[i]
-		}
-		select {
-		case <-progressed:
-		case <-timeout:
-			return fmt.Errorf("this node is behind with the private contract %v: it is fetching and running transactions "+
-				"from the other parties; try again later", contracts[i])
-		}
-	}
 }
 
 // isBehindWith reports whether payloads from a contract's parties are being fetched or run.
 func (a *agreement) isBehindWith(contract common.Address) bool {
 	a.rLockAll()
 	defer a.rUnlockAll()
-	return a.isContractBehind(contract)
-}
-
-// isContractBehind is isBehindWith for a caller that holds the locks.
-func (a *agreement) isContractBehind(contract common.Address) bool {
 	return a.recovery.isBehindAny(a.contracts[contract])
 }
 
@@ -257,19 +221,16 @@ func (r *recovery) isBehindAny(parties []string) bool {
 	})
 }
 
-// WaitForPayloads waits while payloads from one of these parties may be on their way. It fails only if ctx ends.
-func (n *Node) WaitForPayloads(ctx context.Context, parties []string) error {
-	for a := n.agreement; ; {
-		a.mu.RLock()
-		isBehind, progressed := a.recovery.isBehindAny(parties), a.recovery.progressed
-		a.mu.RUnlock()
-		if !isBehind {
-			return nil
-		}
-		select {
-		case <-progressed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+// awaitCompared waits until this node has run the payloads of some parties, and so knows whether their group has a past.
+func (a *agreement) awaitCompared(ctx context.Context, parties []string) (err error) {
+	a.await(ctx, func() bool {
+		a.rLockAll()
+		defer a.rUnlockAll()
+		err = a.judgeParties(parties, a.head.Number)
+		return err == nil || a.mayHaveUntagged() == nil
+	})
+	if ctx.Err() == nil {
+		return nil
 	}
+	return err
 }

@@ -46,11 +46,11 @@ func TestNodeThatIsBehindRefusesReadsAndSendsNoDigests(t *testing.T) {
 	n.deliverLatest("A", "B")
 	block := n.commit(a)
 	n.until("B is behind A", func() bool { return b.Block() == block && slices.Equal(b.Status().Behind, []string{"A"}) })
-	if !b.IsSyncing() || b.IsCurrent() {
+	if !b.IsSyncing() || b.KnowsAllContracts() {
 		t.Error("B has run all blocks, but it cannot know all its contracts without A's payloads")
 	}
 	recoveryWait = 200 * time.Millisecond
-	if _, err := b.Storage(contract, common.Hash{}, block); err == nil || !strings.Contains(err.Error(), "is behind") {
+	if _, err := b.servedStorage(contract, common.Hash{}, block); err == nil || !strings.Contains(err.Error(), "is behind") {
 		t.Error(err)
 	}
 	recoveryWait = time.Minute
@@ -140,7 +140,7 @@ func TestOnlyMarkersThatMayBeFromAnAbsentPartyMakeItsContractsUnreadable(t *test
 			defer func() { stop(); <-done; b.Close() }()
 			n.wait(b, block)
 			n.value(b, withC, 1)
-			if _, err := b.Code(withA, block); (err == nil) != isReadable || (b.CheckComplete(nil) == nil) != isReadable {
+			if _, err := b.servedStorage(withA, common.Hash{}, block); (err == nil) != isReadable || (b.Judge(b.Block(), Scope{AllGroups: true}) == nil) != isReadable {
 				t.Errorf("account %d, comparison %s: %v", sender, comparison, err)
 			}
 		}

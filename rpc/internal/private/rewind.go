@@ -3,6 +3,8 @@ package private
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -28,7 +30,7 @@ func (x *Executor) rerun(block uint64) {
 	}
 }
 
-// rewind undoes the blocks that have to run again, mostly because their payloads have arrived late.
+// rewind returns to the blocks that have to run again, mostly because their payloads have arrived late.
 func (x *Executor) rewind(ctx context.Context) error {
 	x.lock.Lock()
 	first := x.rerunFrom
@@ -42,7 +44,7 @@ func (x *Executor) rewind(ctx context.Context) error {
 		if !ok || next.err != nil || next.cursor == *x.arrived {
 			return next.err
 		}
-		if err := x.applyArrivals(next); err != nil {
+		if err := x.applyArrivals(ctx, next); err != nil {
 			return err
 		}
 	}
@@ -72,24 +74,26 @@ func (x *Executor) nextArrivals(ctx context.Context) (next arrivals, ok bool) {
 	}
 }
 
-func (x *Executor) applyArrivals(next arrivals) error {
+func (x *Executor) applyArrivals(ctx context.Context, next arrivals) error {
 	batch := x.store.db.NewBatch()
 	defer batch.Close()
-	var first uint64
+	var late []uint64
 	for _, payload := range next.payloads {
-		block, err := x.store.arrived(batch, payload)
+		blocks, err := x.store.arrived(batch, payload)
 		if err != nil {
 			return err
 		}
-		if block != 0 && (first == 0 || block < first) {
-			first = block
+		late = append(late, blocks...)
+	}
+	slices.Sort(late)
+	// Run the blocks before the cursor moves: a process that is killed between the two does both again.
+	for _, block := range slices.Compact(late) {
+		x.resumeFrom = 1
+		if err := x.revisit(ctx, block); err != nil {
+			return fmt.Errorf("block %d: %w", block, err)
 		}
 	}
-	// Undo before the cursor moves: a process that is killed between the two does both again.
-	if err := x.undoFrom(first); err != nil {
-		return err
-	}
-	err := errors.Join(save(batch, key(arrivalKey), next.cursor, nil), batch.Commit(&pebble.WriteOptions{Sync: first != 0}))
+	err := errors.Join(save(batch, key(arrivalKey), next.cursor, nil), batch.Commit(&pebble.WriteOptions{Sync: late != nil}))
 	if err == nil {
 		x.arrived = &next.cursor
 	}

@@ -35,7 +35,7 @@ func TestRolesApplyToCreationsAndSigners(t *testing.T) {
 		sent, _ := n.force(a, 0, tx)
 		n.commit(a)
 		n.wantReceipt(sent, reason, a)
-		_, err := a.Seal(t.Context(), &tx, "", nil)
+		_, err := a.deliverNow(t.Context(), &tx, "", nil)
 		n.wantError(err, reason)
 	}
 	proposal, _ := n.propose(a, adding("B", contract))

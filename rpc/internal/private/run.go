@@ -32,6 +32,8 @@ type machine struct {
 	tracer *tracing.Hooks // may be nil
 
 	rulesContract common.Address
+	registry      *registry
+	check         func(*guard) error // may refuse to keep the result of a transaction; may be nil
 }
 
 func (m *machine) rules() params.Rules { return m.config.Rules(m.header.Number, true, m.header.Time) }
@@ -49,7 +51,7 @@ func (m *machine) run(ctx context.Context, private *privateState, t *Transaction
 	}
 	limited := *t
 	limited.Gas = t.gasUnder(rules)
-	view := newView(private, m.public, &limited)
+	view := newView(private, m.public, m.registry, &limited)
 	if m.tracer == nil { // a tracer must see a single run
 		view.lazy[t.From] = true
 		for _, precompile := range vm.ActivePrecompiles(rules) {

@@ -42,10 +42,16 @@ func (t *Transaction) signer(groupID *big.Int) (common.Address, uint64, error) {
 	return common.Address{}, 0, err
 }
 
+// unusedNonce stands in for a nonce that is not taken yet, so that the address of a new contract is free.
+const unusedNonce = 1 << 62
+
 // asExecuted returns a copy of a transaction with the sender and nonce that it runs with.
 func (s *Sender) asExecuted(t *Transaction) (Transaction, error) {
 	executed := *t
 	if t.Signed == nil {
+		if !t.HasNonce {
+			executed.Nonce = unusedNonce
+		}
 		return executed, nil
 	}
 	g, err := s.latestGroup(t.Parties)

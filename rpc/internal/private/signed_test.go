@@ -39,7 +39,7 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 	first := n.founded(ab).FirstNonce
 	probe := program.New().Op(vm.CHAINID).Push(1).Op(vm.SSTORE, vm.PUSH0, vm.PUSH0, vm.LOG0).Bytes()
 	raw, hash := n.signFor(ab, first, nil, probe)
-	payload, err := a.Seal(t.Context(), &Transaction{From: n.account(0), Signed: raw}, "", ab)
+	payload, err := a.deliverNow(t.Context(), &Transaction{From: n.account(0), Signed: raw}, "", ab)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	results, err := b.Results(n.receipt(b, tx).Block)
-	if id := n.founded(ab).ChainID.Uint64(); err != nil || results.LogsFor(id)[0].TxHash != hash || results.LogsFor(id + 1)[0].TxHash != tx {
+	if id := n.founded(ab).ChainID.Uint64(); err != nil || results.LogsOn(GroupChain{ID: id}, nil)[0].TxHash != hash || results.LogsOn(GroupChain{ID: id + 1}, nil)[0].TxHash != tx {
 		t.Errorf("only the signer's group knows the log by the signed hash: %+v, %v", results, err)
 	}
 	n.wantValue(contract, 1, n.founded(ab).ChainID.Uint64(), a, b)
@@ -68,7 +68,7 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 	if next, err := b.GroupNonce(ab, n.account(3), block); err != nil || next != first+2 {
 		t.Error(next-first, err)
 	}
-	_, err = b.Seal(t.Context(), &Transaction{Signed: raw}, "", nil)
+	_, err = b.deliverNow(t.Context(), &Transaction{Signed: raw}, "", nil)
 	n.wantError(err, "not signed for the chain id")
 }
 
@@ -86,7 +86,7 @@ func TestMessageIsDeliveredToAccountsOnly(t *testing.T) {
 	a, b := n.running("A"), n.running("B")
 	_, contract := n.private(a, 0, nil, box, "B")
 	account := n.account(1)
-	hash, err := a.Seal(t.Context(), &Transaction{From: n.account(0), Nonce: 1, To: &account, Data: []byte("hi"), Message: true}, "", ab)
+	hash, err := a.deliverNow(t.Context(), &Transaction{From: n.account(0), Nonce: 1, To: &account, Data: []byte("hi"), Message: true}, "", ab)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,10 +105,10 @@ func TestStoredPayloadHasTermsAndMarkedHash(t *testing.T) {
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	n.commit(a)
 	hash := sha512.Sum512(box)
-	n.edit("A", func(m *fakeManager) { m.payloads[string(hash[:])] = &tm.Sealed{Payload: box, Sender: "A"} })
+	n.edit("A", func(m *fakeManager) { m.payloads[string(hash[:])] = &tm.Payload{Payload: box, Sender: "A"} })
 	unsigned := types.LegacyTx{Data: hash[:], Gas: 1e6, GasPrice: big.NewInt(1e12)}
 	tx := types.MustSignNewTx(n.keys[0], types.HomesteadSigner{}, &unsigned)
-	if err := a.SealStored(t.Context(), tx, &Transaction{Mandatory: []string{"B"}}, "", ab); err != nil {
+	if err := a.DeliverStored(t.Context(), tx, &Transaction{Mandatory: []string{"B"}}, "", ab); err != nil {
 		t.Fatal(err)
 	}
 	n.publish(tx)

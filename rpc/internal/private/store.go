@@ -19,7 +19,16 @@ import (
 
 // storeFormat is the version of the store's keys and values. Parties compare hashes of accounts and slots as they
 // are stored (digest.go), so nodes with another format for these would disagree.
-const storeFormat = 1
+const (
+	storeFormat         = 1
+	formatWithDecisions = 2 // adds keys to format 1; a store gets it with its first decision
+)
+
+// storeHeader ties a store to a format and a chain.
+type storeHeader struct {
+	Version uint64
+	Genesis common.Hash
+}
 
 // First byte of the keys in the store. Accounts, slots and digests have a version for each block that changed them, so that
 // older blocks can be read, and blocks can be undone.
@@ -30,10 +39,12 @@ const (
 	digestKey  = 'd' // address, block: digest of the contract
 
 	// These have versions too, but belong to no contract's digest.
-	originKey = 'g' // hash of parties, block: origin of their group, if that is not this hash
-	nonceKey  = 'n' // see group.noncePrefix, account, block: next nonce of the account's signed transactions
-	aliasKey  = 'h' // hash that a signer computed, block: hash of the transaction on the chain
-	leftKey   = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
+	originKey    = 'g' // hash of parties, block: origin of their group, if that is not this hash
+	nonceKey     = 'n' // see group.noncePrefix, account, block: next nonce of the account's signed transactions
+	aliasKey     = 'h' // hash that a signer computed, block: hash of the transaction on the chain
+	leftKey      = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
+	effectKey    = 'f' // proposal.id, block: effect of a change of version 4
+	announcedKey = 'v' // announcedName, block: the announcement
 
 	sumKey      = 'l' // address: the sum behind the contract's latest digest
 	codeKey     = 'c' // hash: code
@@ -44,12 +55,21 @@ const (
 	unopenedKey = 'u' // account: nothing; see unopened
 	relevantKey = 'w' // block: nothing; the block has payloads for this node
 	logKey      = 'e' // padded address or first topic, block: nothing; the block may have such a log
+	decisionKey = 'r' // position: decided
+	waitingKey  = 'j' // hash of parties, position: waiting
+	promiseKey  = 'o' // hash of parties: promise
+	untaggedKey = 'q' // hash of parties, position: hash of a marker without a tag that has run
+	listedKey   = 'y' // position in a checkpoint's list, or hash of parties once their list is stored: hash of the parties
+	incidentKey = 'i' // kind and sender: Incident
 
-	indexedKey = 'I' // last block in the index of logs
-	formatKey  = 'F'
-	headKey    = 'H'
-	arrivalKey = 'A' // cursor of the transaction manager's arrivals
-	sharedKey  = 'S' // sharedDigests; exists only between a clean stop and the next start
+	indexedKey       = 'I' // last block in the index of logs
+	untaggedUntilKey = 'Q' // last block in the index of markers without tags
+	servedKey        = 'V' // see noteServed
+	alwaysKey        = 'W' // see loadAlwaysSince
+	formatKey        = 'F'
+	headKey          = 'H'
+	arrivalKey       = 'A' // cursor of the transaction manager's arrivals
+	sharedKey        = 'S' // sharedDigests; exists only between a clean stop and the next start
 )
 
 // contractKinds are the kinds of keys that make up a contract's state, and so its digest.
@@ -72,6 +92,7 @@ type record struct {
 	Time     uint64
 	Changed  [][]byte // keys of the accounts, slots and digests that the block changed, without the version
 	Receipts []*Receipt
+	Waiting  []waiting `rlp:"optional"`
 }
 
 // head is the last block that has run.
@@ -129,26 +150,24 @@ func openStore(directory string, secret []byte, cacheSize int64) (*store, error)
 // quiet is a logger for Pebble, whose default logger writes each flush to standard error.
 type quiet struct{}
 
-func (quiet) Infof(string, ...any)  {}
-func (quiet) Errorf(string, ...any) {}
+func (quiet) Infof(string, ...any) {}
+func (quiet) Errorf(format string, values ...any) {
+	fmt.Printf("ERROR private store: "+format+"\n", values...)
+}
 func (quiet) Fatalf(format string, values ...any) {
 	panic(fmt.Errorf("private store: "+format, values...))
 }
 
 // bind ties a new store to a chain, and checks the chain and format of an existing store.
 func (s *store) bind(genesis common.Hash) error {
-	type format struct {
-		Version uint64
-		Genesis common.Hash
-	}
-	var found format
+	var found storeHeader
 	switch known, err := s.load(key(formatKey), &found); {
 	case err != nil:
 		return err
 	case !known:
-		return save(s.db, key(formatKey), format{storeFormat, genesis}, pebble.Sync)
-	case found.Version != storeFormat:
-		return fmt.Errorf("the private state has format %d, and this release reads %d", found.Version, storeFormat)
+		return save(s.db, key(formatKey), storeHeader{storeFormat, genesis}, pebble.Sync)
+	case found.Version > formatWithDecisions:
+		return fmt.Errorf("the private state has format %d, and this release reads %d", found.Version, formatWithDecisions)
 	case found.Genesis != genesis:
 		return errors.New("the private state belongs to another chain")
 	}

@@ -3,6 +3,7 @@ package private
 import (
 	"context"
 	"maps"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -53,34 +54,36 @@ func (t *takeover) run(ctx context.Context, state *privateState) (awaited [][]by
 // receive reads the state that a witness has sent. It returns nil if a payload is missing or malformed.
 func (t *takeover) receive(ctx context.Context, witness string, payloads uint64) (*privateState, error) {
 	received := newState(nil, t.block)
-	after := received.addGroup(t.after())
 	t.receivedNonces = nil
 	for number := range payloads {
 		name := tm.NameOf(witness, t.label(number+1))
 		t.awaited = append(t.awaited, name)
 		found, err := t.manager.Payloads(ctx, [][]byte{name})
-		if err != nil || found[0] == nil {
+		if err != nil || found[0] == nil || !t.addPayload(received, found[0].Payload) {
 			return nil, err
-		}
-		parts := make([]statePart, 1)
-		if t.isExtension {
-			err = rlp.DecodeBytes(found[0].Payload, &parts[0])
-			parts[0].Contract = t.Contracts[0]
-		} else {
-			err = rlp.DecodeBytes(found[0].Payload, &parts)
-		}
-		if err != nil {
-			return nil, nil
-		}
-		for _, part := range parts {
-			if !t.names(part.Contract) {
-				return nil, nil
-			}
-			received.addPart(&part, after)
-			t.receivedNonces = append(t.receivedNonces, part.Nonces...)
 		}
 	}
 	return received, nil
+}
+
+// addPayload adds the parts in a payload to a state, and reports whether they are well formed.
+func (t *takeover) addPayload(received *privateState, payload []byte) bool {
+	var err error
+	parts, after := make([]statePart, 1), received.addGroup(t.after())
+	if t.isExtension {
+		err = rlp.DecodeBytes(payload, &parts[0])
+		parts[0].Contract = t.Contracts[0]
+	} else {
+		err = rlp.DecodeBytes(payload, &parts)
+	}
+	for _, part := range parts {
+		if err != nil || !t.names(part.Contract) {
+			return false
+		}
+		received.addPart(&part, after)
+		t.receivedNonces = append(t.receivedNonces, part.Nonces...)
+	}
+	return err == nil
 }
 
 func (s *privateState) addPart(part *statePart, parties common.Hash) {
@@ -117,18 +120,42 @@ func (t *takeover) digestOf(received *privateState) common.Hash {
 	return t.combine(digests, t.receivedNonces)
 }
 
-// adopt replaces whatever the state has of the contracts, as it does on a node that was a party before.
+// adopt completes the change with the contracts that were received.
 func (t *takeover) adopt(state, received *privateState) error {
-	for changed := range state.changes {
-		if contract, _ := contractOf([]byte(changed)); isContractKey([]byte(changed)) && t.names(contract) {
-			delete(state.changes, changed)
+	if err := t.replaceContracts(state, received); err != nil {
+		return err
+	}
+	if !t.isExtension {
+		state.setEffect(t.proposal, t.address, applied)
+	}
+	if t.movesGroup() {
+		return state.moveGroup(t.proposal, t.address, t.identity.Keys, t.receivedNonces)
+	}
+	return nil
+}
+
+// replaceContracts replaces whatever the state has of the contracts, as it does on a node that was a party before.
+func (t *takeover) replaceContracts(state, received *privateState) error {
+	err := state.erase(t.Contracts...)
+	maps.Copy(state.changes, received.changes)
+	maps.Copy(state.codes, received.codes)
+	maps.Copy(state.groups, received.groups)
+	return err
+}
+
+// erase removes contracts, which must be sorted.
+func (s *privateState) erase(contracts ...common.Address) error {
+	for changed := range s.changes {
+		contract, _ := contractOf([]byte(changed))
+		if _, isNamed := slices.BinarySearchFunc(contracts, contract, common.Address.Cmp); isNamed && isContractKey([]byte(changed)) {
+			delete(s.changes, changed)
 		}
 	}
-	for _, contract := range t.Contracts {
+	for _, contract := range contracts {
 		for _, kind := range contractKinds {
-			err := eachAt(state.from, key(kind, contract[:]), state.block, func(key, value []byte) error {
+			err := eachAt(s.from, key(kind, contract[:]), s.block, func(key, value []byte) error {
 				if len(value) > 0 {
-					state.changes[string(key)] = nil
+					s.changes[string(key)] = nil
 				}
 				return nil
 			})
@@ -136,16 +163,7 @@ func (t *takeover) adopt(state, received *privateState) error {
 				return err
 			}
 		}
-		state.setFlag(key(leftKey, contract[:]), false)
-	}
-	maps.Copy(state.changes, received.changes)
-	maps.Copy(state.codes, received.codes)
-	maps.Copy(state.groups, received.groups)
-	if !t.isExtension {
-		state.setSlot(t.address, effectSlot, applied)
-	}
-	if t.movesGroup() {
-		return state.moveGroup(t.proposal, t.address, t.identity.Keys, t.receivedNonces)
+		s.setFlag(key(leftKey, contract[:]), false)
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package private
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
 	"slices"
 	"sync"
@@ -13,6 +12,8 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
+// This file serves the groups that have no tags yet.
+//
 // A node cannot see from its own files that they are an old copy, but the chain shows each private transaction that it may have
 // missed: as a marker without a payload. Such a marker belongs to other parties if the member that sent it has no payload for this
 // node. Until that member has answered, the contracts that the two share may be behind. An ordinary restart finds no such marker
@@ -97,26 +98,51 @@ func (a *agreement) mayLackFrom(party string) bool {
 	})
 }
 
-// checkComplete is [Node.CheckComplete] for a caller that holds a.mu.
+// checkComplete fails if this node may have missed a payload without a tag that one of these parties has. The caller holds a.mu.
 func (a *agreement) checkComplete(parties []string) error {
 	if i := slices.IndexFunc(parties, a.mayLackFrom); i >= 0 {
-		return fmt.Errorf("this node may be behind: the chain has private transactions that it cannot open, and %s has not "+
+		return refusal(ReasonIncomplete, "this node may be behind: the chain has private transactions that it cannot open, and %s has not "+
 			"answered whether they are for this node; `quorumkit status` says why", a.manager.Describe(parties[i]))
 	}
 	return nil
 }
 
-// CheckComplete fails if this node may have missed a transaction that one of these parties has. nil stands for all members.
-func (n *Node) CheckComplete(parties []string) error {
-	a := n.agreement
-	a.mu.RLock()
-	defer a.mu.RUnlock()
-	if identity := a.recovery.identity; parties == nil && identity != nil {
-		for _, member := range identity.Members {
-			if !a.recovery.current[member.Key] {
-				parties = append(parties, member.Key)
-			}
+// mayHaveUntagged returns the members that may have payloads without tags which this node lacks. Once all members run version 4
+// and all groups are final, the chain shows every payload that is missing. The caller holds the locks.
+func (a *agreement) mayHaveUntagged() (members []string) {
+	r, isPossible := &a.recovery, false
+	if r.identity == nil {
+		return nil
+	}
+	for _, member := range r.identity.Members {
+		if member.IsMember && !r.current[member.Key] {
+			members = append(members, member.Key)
+		}
+		isPossible = isPossible || member.IsMember && member.Version < version4
+	}
+	if members == nil || isPossible {
+		return members
+	}
+	for group, size := range a.sizes {
+		if size > 0 && !a.registry.standing(group).isFinal() {
+			return members
 		}
 	}
-	return a.checkComplete(parties)
+	return nil
+}
+
+// hasAllPayloads reports whether the node takes itself for complete with some parties. nil stands for all members.
+func (a *agreement) hasAllPayloads(parties []string) bool {
+	a.rLockAll()
+	defer a.rUnlockAll()
+	if parties == nil {
+		parties = a.mayHaveUntagged()
+	}
+	return !a.recovery.isBehindAny(parties) && a.checkComplete(parties) == nil
+}
+
+// ownerOf returns the key of the member that has an account or marker account, or "".
+func (a *agreement) ownerOf(account common.Address) string {
+	all := &tm.Identity{Members: a.manager.LastIdentity().Members} // without own keys, so that this node counts too
+	return ownersOf(all, a.markerAccounts)[account]
 }

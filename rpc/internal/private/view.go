@@ -11,23 +11,27 @@ import (
 // state.Reader.
 //
 // Every party must get the same result, so the view has only contracts that all parties of the transaction have. Version 1
-// sees the contracts with exactly these parties, version 2 also those with more. A call without parties sees all contracts.
+// sees the contracts with exactly these parties, version 2 also those with more, and version 4 those only if they are final. A
+// call without parties sees all contracts.
 type view struct {
-	private *privateState
-	public  *public
-	tx      *Transaction
-	group   common.Hash // of the transaction's parties
+	private  *privateState
+	public   *public
+	registry *registry
+	tx       *Transaction
+	group    common.Hash // of the transaction's parties
 
 	created map[common.Address]bool     // by this transaction: their storage begins empty
 	lazy    map[common.Address]bool     // accounts whose public state is read only if a contract asks for it
 	visible map[common.Address]*account // private contracts that the result depends on, and nil for other addresses
 	hidden  map[common.Address]*account // contracts that this node has and the transaction does not see
+	moved   map[common.Address]bool     // hidden contracts that it would see with the parties that they had at the block Seen
 }
 
-func newView(private *privateState, public *public, t *Transaction) *view {
+func newView(private *privateState, public *public, groups *registry, t *Transaction) *view {
 	return &view{
-		private: private, public: public, tx: t, group: partiesHash(t.Parties),
+		private: private, public: public, registry: groups, tx: t, group: partiesHash(t.Parties),
 		lazy: map[common.Address]bool{}, visible: map[common.Address]*account{}, hidden: map[common.Address]*account{},
+		moved: map[common.Address]bool{},
 	}
 }
 
@@ -44,7 +48,7 @@ func (v *view) contract(a common.Address) (*account, error) {
 		return nil, err
 	}
 	if found != nil {
-		sees, err := v.sees(found)
+		sees, err := v.sees(a, found)
 		if err != nil {
 			return nil, err
 		}
@@ -56,7 +60,7 @@ func (v *view) contract(a common.Address) (*account, error) {
 	return found, nil
 }
 
-func (v *view) sees(contract *account) (bool, error) {
+func (v *view) sees(a common.Address, contract *account) (bool, error) {
 	switch {
 	case v.tx.Version == version1:
 		return contract.Parties == v.group, nil
@@ -64,9 +68,25 @@ func (v *view) sees(contract *account) (bool, error) {
 		return false, nil
 	case v.canWrite(contract):
 		return true, nil
+	case v.tx.Version >= version4:
+		return v.seesWider(a, contract)
 	}
 	parties, err := v.private.parties(contract.Parties)
 	return isSubset(v.tx.Parties, parties), err
+}
+
+// seesWider is version 4's rule for a contract of another group. Newer contracts than the sender has seen stay hidden, or a
+// payload that is missing in any group with more parties could have created one, and would hold this group too.
+func (v *view) seesWider(a common.Address, contract *account) (bool, error) {
+	seen := min(v.tx.Seen, v.private.block)
+	then, err := newState(v.private.from, seen).account(a)
+	if then == nil || err != nil {
+		return false, err
+	}
+	g := v.registry.standing(then.Parties)
+	sawIt := g.isFinalAfter(seen) && isSubset(v.tx.Parties, g.parties)
+	v.moved[a] = sawIt && then.Parties != contract.Parties
+	return sawIt && !v.moved[a], nil
 }
 
 func (v *view) canWrite(contract *account) bool { return contract.Parties == v.group || v.seesAll() }

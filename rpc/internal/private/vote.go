@@ -88,10 +88,16 @@ func (r *results) runChange(t *privateTransaction, receipt *Receipt) (handled bo
 
 // propose opens a proposal, which counts as the proposer's approval.
 func (r *results) propose(t *privateTransaction, p *proposal, address common.Address) (refusal, err error) {
+	if refusal, err := r.checkVersion(t, p); refusal != nil || err != nil {
+		return refusal, err
+	}
+	if isTaken, err := r.groups.isProtected(r.state, address); isTaken || err != nil {
+		return errors.New("the proposal's address is taken"), err
+	}
 	if p.isExtension {
 		refusal, err = r.lockForExtension(t, p, address)
 	} else if refusal = p.validate(); refusal == nil {
-		if !slices.Equal(t.Parties, p.parties()) || !slices.Contains(p.proposers(), t.sender) {
+		if !slices.Equal(t.Parties, p.audience()) || !slices.Contains(p.proposers(), t.sender) {
 			refusal = errors.New("a party of the contracts has to propose the change, to all present and new parties")
 		}
 	}
@@ -99,11 +105,48 @@ func (r *results) propose(t *privateTransaction, p *proposal, address common.Add
 		return refusal, err
 	}
 	p.Initiator, p.Proposer = t.From, t.sender
-	code := p.encode()
-	opened := account{Code: crypto.Keccak256Hash(code), Parties: r.state.addGroup(t.Parties)}
-	r.state.codes[opened.Code] = code
-	r.state.setAccount(address, opened)
+	if p.isTagged { // the slots of a planted contract would count as votes; see guard.displaces
+		if err := r.state.erase(address); err != nil {
+			return nil, err
+		}
+	}
+	r.state.openProposal(p, address, t.Parties)
 	return nil, r.approve(p, address, t.sender)
+}
+
+func (s *privateState) openProposal(p *proposal, address common.Address, parties []string) {
+	code := p.encode()
+	opened := account{Code: crypto.Keccak256Hash(code), Parties: s.addGroup(parties)}
+	s.codes[opened.Code] = code
+	s.setAccount(address, opened)
+}
+
+// checkVersion keeps the changes with tags and those without apart, and the latter away from final groups.
+func (r *results) checkVersion(t *privateTransaction, p *proposal) (refusal, err error) {
+	if p.isTagged != (t.Version >= version4) {
+		return errors.New("the transaction and the change have different versions: propose the change again"), nil
+	} else if p.isTagged {
+		return nil, nil
+	}
+	return r.groups.checkUntagged(r.state, p)
+}
+
+// effect returns the effect of an approved proposal on this node's contracts, or zero. Since version 4 it is not in the proposal's
+// account, whose group may be held while the contracts' groups go on.
+func (s *privateState) effect(p *proposal, address common.Address) (common.Hash, error) {
+	if !p.isTagged {
+		return s.slot(address, effectSlot)
+	}
+	value, err := s.read(key(effectKey, p.id(address).Bytes()))
+	return common.BytesToHash(value), err
+}
+
+func (s *privateState) setEffect(p *proposal, address common.Address, effect common.Hash) {
+	if p.isTagged {
+		s.changes[string(key(effectKey, p.id(address).Bytes()))] = effect[:]
+	} else {
+		s.setSlot(address, effectSlot, effect)
+	}
 }
 
 // lockForExtension applies version 1's rule that a contract has one open extension at a time. The new party cannot check
@@ -137,6 +180,9 @@ func (r *results) vote(t *privateTransaction, address common.Address, found *acc
 	if err != nil {
 		return nil, err
 	}
+	if refusal, err := r.checkVersion(t, p); refusal != nil || err != nil {
+		return refusal, err
+	}
 	outcome, err := r.state.slot(address, outcomeSlot)
 	approves, isVote := decodeVote(t.Data)
 	if outcome == approved && isVote && !approves && slices.Contains(p.absent(), t.sender) {
@@ -167,13 +213,15 @@ func (r *results) vote(t *privateTransaction, address common.Address, found *acc
 	return nil, r.approve(p, address, t.sender)
 }
 
-// approve records an approval. After the last one, the contracts' parties change at the end of the block.
+// approve records an approval. After the last one, a change without tags takes effect at the end of the block.
 func (r *results) approve(p *proposal, address common.Address, party string) error {
 	r.state.setSlot(address, voteSlot(party), approved)
 	missing, err := r.state.missingVotes(p, address)
 	if err == nil && len(missing) == 0 {
 		r.state.setSlot(address, outcomeSlot, approved)
-		r.approved = append(r.approved, address)
+		if r.hasApprovals = true; !p.isTagged {
+			r.approved = append(r.approved, address)
+		}
 	}
 	return err
 }

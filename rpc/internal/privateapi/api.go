@@ -31,6 +31,7 @@ type API struct {
 	CallbackHosts []string
 
 	executor
+	gate      *private.Gate
 	geth      *geth.Client
 	outbox    *outbox.Outbox
 	filters   logFilters
@@ -46,7 +47,7 @@ type API struct {
 // cacheSize is how many contracts, transactions and signers are remembered.
 const cacheSize = 10_000
 
-func newAPI(x executor, client *geth.Client, box *outbox.Outbox) *API {
+func newAPI(x executor, guarded private.Guarded, client *geth.Client, box *outbox.Outbox) *API {
 	api := &API{
 		outbox:    box,
 		executor:  x,
@@ -59,20 +60,35 @@ func newAPI(x executor, client *geth.Client, box *outbox.Outbox) *API {
 		reverts:   revertReasons{blocks: lru.NewBasicLRU[common.Hash, func() map[common.Hash]hexutil.Bytes](maxTracedBlocks)},
 		async:     make(chan struct{}, maxAsync),
 	}
+	api.gate = private.NewGate(guarded, api.isSurelyPublic)
 	for marker, alias := range box.Aliases() {
 		api.noteAlias(marker, &alias)
 	}
 	return api
 }
 
+// New returns the methods of a node.
+func New(node *private.Node, client *geth.Client, box *outbox.Outbox) *API {
+	backend := struct {
+		*private.Node
+		manager
+	}{node, node.Manager}
+	return newAPI(backend, node, client, box)
+}
+
 // Start starts to run private transactions; geth must be up. stop returns once the private state is closed.
 func Start(
 	ctx context.Context, client *geth.Client, box *outbox.Outbox, settings private.Settings,
 ) (api *API, stop func(), err error) {
+	var started *API
+	settings.Publish = func(ctx context.Context, data []byte, spared common.Address) (common.Hash, error) {
+		return started.publish(ctx, data, spared)
+	}
 	node, err := private.Open(settings)
 	if err != nil {
 		return nil, nil, fmt.Errorf("private transactions: %w", err)
 	}
+	started = New(node, client, box)
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
@@ -82,11 +98,7 @@ func Start(
 			fmt.Printf("ERROR private transactions stopped: %v\n", err)
 		}
 	}()
-	backend := struct {
-		*private.Node
-		manager
-	}{node, node.Manager}
-	return newAPI(backend, client, box), func() {
+	return started, func() {
 		cancel()
 		<-done
 		node.Close()
@@ -116,9 +128,9 @@ func (api *API) Register(table *methods.Table) {
 
 		"eth_call":                {Route: api.read(api.callResult), Concurrent: true},
 		"eth_estimateGas":         {Route: api.read(api.gasEstimate), Concurrent: true},
-		"eth_getCode":             {Route: api.readState(api.code), Concurrent: true},
+		"eth_getCode":             {Route: api.readState(code), Concurrent: true},
 		"eth_getStorageAt":        {Route: api.storageAt, Concurrent: true},
-		"eth_storageRoot":         {Route: api.readState(api.storageRoot)},
+		"eth_storageRoot":         {Route: api.readState(storageRoot)},
 		"eth_getTransactionCount": {Route: api.transactionCount},
 		"debug_traceCall":         {Route: api.read(api.callTrace)},
 		"debug_traceTransaction":  {Route: api.traceTransaction},

@@ -49,23 +49,23 @@ func key(number byte) string {
 type fakeExecutor struct {
 	fakeParties
 	sync.Mutex
-	block   uint64
-	syncing bool
-	behind  []string
-	stopped []private.Stopped
-	movedTo []string // the group's parties after a change
-	born    uint64   // the block that created the contract
-	sealed  []private.Transaction
-	from    string
-	signed  *types.Transaction
-	refused map[uint64]error // by nonce: payloads that the transaction manager does not take, once
-	calls   []private.Transaction
-	at      uint64
-	result  private.Result
-	needs   uint64 // gas of a call
-	receipt *private.Receipt
-	logs    []*types.Log
-	blocks  chan private.Block
+	block     uint64
+	syncing   bool
+	behind    []string
+	stopped   []private.Stopped
+	movedTo   []string // the group's parties after a change
+	born      uint64   // the block that created the contract
+	delivered []private.Transaction
+	from      string
+	signed    *types.Transaction
+	refused   map[uint64]error // by nonce: payloads that the transaction manager does not take, once
+	calls     []private.Transaction
+	at        uint64
+	result    private.Result
+	needs     uint64 // gas of a call
+	receipt   *private.Receipt
+	logs      []*types.Log
+	blocks    chan private.Block
 
 	extensions []private.Extension
 	creation   *common.Hash
@@ -79,17 +79,35 @@ func (x *fakeExecutor) Status() private.Status {
 	return private.Status{Block: x.Block(), Contracts: 1, Stopped: x.stopped, Recovery: private.Recovery{Behind: x.behind}}
 }
 
-func (x *fakeExecutor) WaitForPayloads(ctx context.Context, parties []string) error {
-	if slices.ContainsFunc(x.behind, func(party string) bool { return slices.Contains(parties, party) }) {
-		<-ctx.Done()
+// Judge has a few of the real rules. gate_test.go in the package private takes all methods through the real ones.
+func (x *fakeExecutor) Judge(block uint64, scope private.Scope) error {
+	isPrivate := func(a common.Address) bool { _, is := x.Contract(a); return is }
+	switch {
+	case x.syncing || block > x.Block() || len(without(scope.Parties, x.behind)) < len(scope.Parties):
+		const text = "private transactions have run up to block %d of %d: try again in a moment"
+		return &private.Refusal{Reason: private.ReasonSyncing, Text: fmt.Sprintf(text, x.Block(), block)}
+	case len(x.stopped) > 0 && slices.Equal(scope.Parties, keys):
+		return &private.Refusal{Reason: private.ReasonStopped, Text: "stopped"}
+	case len(scope.Addresses) > 0 && !slices.ContainsFunc(scope.Addresses, isPrivate):
+		return private.ErrPublic
 	}
-	return ctx.Err()
+	return nil
 }
 
-func (x *fakeExecutor) CheckComplete([]string) error { return nil }
+func (x *fakeExecutor) Moved() <-chan struct{} {
+	moved := make(chan struct{})
+	time.AfterFunc(time.Millisecond, func() { close(moved) })
+	return moved
+}
 
-func (x *fakeExecutor) IsSyncing() bool { return x.syncing }
-func (x *fakeExecutor) IsCurrent() bool { return !x.syncing && x.Block() >= 9 }
+func (x *fakeExecutor) IsNoParty() bool                                { return false }
+func (x *fakeExecutor) NeedsTags(common.Address, uint64) (bool, error) { return false, nil }
+
+func (x *fakeExecutor) ChainOf(g *private.Group) (private.GroupChain, error) {
+	return private.GroupChain{ID: g.ChainID.Uint64()}, nil
+}
+
+func (x *fakeExecutor) KnowsAllContracts() bool { return !x.syncing && x.Block() >= 9 }
 
 func (x *fakeExecutor) Block() uint64 {
 	x.Lock()
@@ -103,15 +121,16 @@ func (x *fakeExecutor) run(block uint64) {
 	x.block = block
 }
 
-func (x *fakeExecutor) Wait(ctx context.Context, block uint64) error {
-	for (x.syncing || block > x.Block()) && ctx.Err() == nil {
-		time.Sleep(time.Millisecond)
-	}
-	return ctx.Err()
+// Prepare delivers with the nonce, as for a group without tags.
+func (x *fakeExecutor) Prepare(_ context.Context, t *private.Transaction, from string, to []string) (private.MarkerFunc, error) {
+	return func(_ context.Context, nonce uint64) ([]byte, error) {
+		t.Nonce = nonce
+		return x.deliver(t, from, to)
+	}, nil
 }
 
-func (x *fakeExecutor) Seal(_ context.Context, t *private.Transaction, from string, to []string) ([]byte, error) {
-	time.Sleep(time.Millisecond) // others are sealed meanwhile
+func (x *fakeExecutor) deliver(t *private.Transaction, from string, to []string) ([]byte, error) {
+	time.Sleep(time.Millisecond) // others are delivered meanwhile
 	x.Lock()
 	defer x.Unlock()
 	if err := x.refused[t.Nonce]; err != nil {
@@ -119,7 +138,7 @@ func (x *fakeExecutor) Seal(_ context.Context, t *private.Transaction, from stri
 		return nil, err
 	}
 	t.Parties = to
-	x.sealed, x.from = append(x.sealed, *t), from
+	x.delivered, x.from = append(x.delivered, *t), from
 	return payloadHash(t.Nonce), nil
 }
 
@@ -127,7 +146,7 @@ func (x *fakeExecutor) PartiesOfNew(_ context.Context, _ string, to []string) ([
 	return append([]string{keys[0]}, without(to, keys[:1])...), nil
 }
 
-func (x *fakeExecutor) SealStored(_ context.Context, tx *types.Transaction, _ *private.Transaction, _ string, _ []string) error {
+func (x *fakeExecutor) DeliverStored(_ context.Context, tx *types.Transaction, _ *private.Transaction, _ string, _ []string) error {
 	x.signed = tx
 	return nil
 }
@@ -198,9 +217,9 @@ func payloadHash(nonce uint64) []byte {
 }
 
 func (x *fakeExecutor) Payload(_ context.Context, hash []byte) (*private.Transaction, error) {
-	for i := range x.sealed {
-		if string(payloadHash(x.sealed[i].Nonce)) == string(hash) {
-			return &x.sealed[i], nil
+	for i := range x.delivered {
+		if string(payloadHash(x.delivered[i].Nonce)) == string(hash) {
+			return &x.delivered[i], nil
 		}
 	}
 	return nil, nil
@@ -229,7 +248,7 @@ func (x *fakeExecutor) Call(_ context.Context, t *private.Transaction, block uin
 	return &x.result, nil
 }
 
-func (x *fakeExecutor) Receipt(tx common.Hash) (*private.Receipt, error) { return x.receipt, nil }
+func (x *fakeExecutor) Receipt(common.Hash, uint64) (*private.Receipt, error) { return x.receipt, nil }
 
 func (x *fakeExecutor) Results(block uint64) (private.Block, error) {
 	if block > x.Block() {
@@ -286,12 +305,17 @@ func servingPrivate(t *testing.T) (*rpctest.FakeGeth, *fakeExecutor, *httptest.S
 	return fake, x, serve(t, fake, x)
 }
 
+type fakeNode interface {
+	executor
+	private.Guarded
+}
+
 // serve starts a server with the private methods of an executor.
-func serve(t *testing.T, fake *rpctest.FakeGeth, x executor) *httptest.Server {
+func serve(t *testing.T, fake *rpctest.FakeGeth, x fakeNode) *httptest.Server {
 	return rpctest.Serve(t, configFor(t, fake, x))
 }
 
-func configFor(t *testing.T, fake *rpctest.FakeGeth, x executor) server.Config {
+func configFor(t *testing.T, fake *rpctest.FakeGeth, x fakeNode) server.Config {
 	client := geth.NewClient(fake.Path)
 	table := methods.NewTable(client, true)
 	box, err := outbox.Open(client, outbox.Settings{Directory: t.TempDir()})
@@ -299,7 +323,7 @@ func configFor(t *testing.T, fake *rpctest.FakeGeth, x executor) server.Config {
 		t.Fatal(err)
 	}
 	box.Register(table)
-	api := newAPI(x, client, box)
+	api := newAPI(x, x, client, box)
 	api.FreeGas = true
 	api.Register(table)
 	config := rpctest.Config(table)
@@ -335,14 +359,14 @@ func TestPrivateRequestsOverWebSocket(t *testing.T) {
 	}
 }
 
-// meetingExecutor seals no payload before it has been given all that it expects.
+// meetingExecutor delivers no payload before it has been given all that it expects.
 type meetingExecutor struct {
 	fakeExecutor
 	expected atomic.Int32
 	met      chan struct{}
 }
 
-func (x *meetingExecutor) Seal(ctx context.Context, t *private.Transaction, _ string, _ []string) ([]byte, error) {
+func (x *meetingExecutor) Prepare(ctx context.Context, t *private.Transaction, _ string, _ []string) (private.MarkerFunc, error) {
 	if x.expected.Add(-1) == 0 {
 		close(x.met)
 	}
@@ -350,10 +374,10 @@ func (x *meetingExecutor) Seal(ctx context.Context, t *private.Transaction, _ st
 	case <-x.met:
 	case <-ctx.Done():
 	}
-	return payloadHash(t.Nonce), ctx.Err()
+	return func(context.Context, uint64) ([]byte, error) { return payloadHash(t.Nonce), nil }, ctx.Err()
 }
 
-func TestBatchSealsPayloadsConcurrently(t *testing.T) {
+func TestBatchDeliversPayloadsConcurrently(t *testing.T) {
 	fake := rpctest.StartGeth(t)
 	fake.Results = func(_, params string) string { return `"result":` + params }
 	x := &meetingExecutor{met: make(chan struct{})}

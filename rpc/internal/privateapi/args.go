@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -97,5 +98,8 @@ func refuse(format string, values ...any) error {
 
 // notSent returns the error for a transaction that could not be sent.
 func notSent(err error) error {
+	if private.ReasonOf(err) != "" {
+		return fmt.Errorf("%w; nothing was sent", err)
+	}
 	return jsonrpc.Errorf(jsonrpc.CodeServer, "%v; nothing was sent", err)
 }

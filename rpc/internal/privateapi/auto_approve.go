@@ -41,7 +41,7 @@ func (api *API) StartAutoApproval(ctx context.Context) (stop func()) {
 // approveAdditions votes on the open proposals. voted has the time of this node's last vote on each proposal.
 func (api *API) approveAdditions(ctx context.Context, voted map[common.Address]time.Time) {
 	// A node that runs old blocks again sees proposals that have ended since.
-	if _, err := api.executedBlock(ctx, nil); err != nil {
+	if _, err := api.enter(ctx, nil, lists); err != nil {
 		return
 	}
 	changes, _ := api.PartyChanges() // the executor's status has the error

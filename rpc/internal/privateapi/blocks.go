@@ -4,52 +4,53 @@ import (
 	"context"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 // executionTimeout is how long a request waits for the private transactions of a block.
 var executionTimeout = 2 * time.Second
 
-var errFetching = jsonrpc.Errorf(jsonrpc.CodeServer,
-	"this node is behind with its private contracts, and fetches transactions from the other parties: try again in a moment")
+// lists is the scope of a request that reads no results, only which contracts, groups and changes the node has.
+var lists private.Scope
 
-// checkSynced returns an error if the node stays syncing. A request calls it before it answers that something does not exist.
-func (api *API) checkSynced(ctx context.Context) (err error) {
-	if api.IsSyncing() {
-		_, err = api.executedBlock(ctx, nil)
-	}
-	return err
-}
+func addresses(list ...common.Address) private.Scope { return private.Scope{Addresses: list} }
 
-// executedBlock waits until the private transactions of a block have run, and returns its number. The default is geth's latest
-// block, so that a client that has seen a block can read what happened in it.
-func (api *API) executedBlock(ctx context.Context, block *rpc.BlockNumberOrHash) (uint64, error) {
+// enter passes the gate for a block as clients name it. The default is geth's latest block, so that a client that has seen a block
+// can read what happened in it.
+func (api *API) enter(ctx context.Context, block *rpc.BlockNumberOrHash, scope private.Scope) (*private.View, error) {
 	number, err := api.number(ctx, block)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	return number, api.waitFor(ctx, number)
+	return api.gate.Enter(ctx, number, scope, executionTimeout)
 }
 
-// waitFor waits until the private transactions of a block have run, and the node knows all its contracts.
-func (api *API) waitFor(ctx context.Context, number uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, executionTimeout)
-	defer cancel()
-	err := api.Wait(ctx, number)
-	if err != nil && ctx.Err() != nil {
-		status := api.Status()
-		if status.Problem != "" {
-			return jsonrpc.Errorf(jsonrpc.CodeServer, "private transactions stopped at block %d: %s", status.Block, status.Problem)
-		}
-		if status.Syncing && status.Block >= number {
-			return errFetching
-		}
-		return jsonrpc.Errorf(jsonrpc.CodeServer, "private transactions have run up to block %d of %d: try again in a moment", status.Block, number)
+// passPublic leaves a request to geth if the gate has found it public.
+func passPublic(err error) error {
+	if err == private.ErrPublic {
+		return methods.ErrPass
 	}
 	return err
+}
+
+// unlessPublic returns the gate's error if that is a refusal or a failure.
+func unlessPublic(_ *private.View, err error) error {
+	if err == private.ErrPublic {
+		return nil
+	}
+	return err
+}
+
+// hasNotRun reports whether the gate has refused because the executor has not reached a block.
+func hasNotRun(err error) bool {
+	reason := private.ReasonOf(err)
+	return reason == private.ReasonSyncing || reason == private.ReasonFailed
 }
 
 // number returns the number of a block as clients name it.

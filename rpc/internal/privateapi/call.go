@@ -91,17 +91,7 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	case *call.To == multicall3 && req.Method != "eth_estimateGas":
 		return api.routeMulticall(data, runPrivately), nil
 	}
-	handler := api.routeContract(*call.To, runPrivately)
-	if handler == nil {
-		return nil, nil
-	}
-	return func(ctx context.Context) (any, error) {
-		result, err := handler(ctx)
-		if err == methods.ErrPass {
-			err = cmp.Or(api.checkNotMissed(ctx, *call.To), err)
-		}
-		return result, err
-	}, nil
+	return api.routeContract(*call.To, runPrivately), nil
 }
 
 // hasPrivateOverrides reports whether a call changes the state of a private contract first. At a private URL, code that the call
@@ -125,14 +115,13 @@ func (api *API) needsGethCheck(req *jsonrpc.Request, args *txArgs) bool {
 func (api *API) routeMulticall(data []byte, runPrivately methods.Handler) methods.Handler {
 	return func(ctx context.Context) (any, error) {
 		arguments := addressesIn(data)
-		if len(arguments) == 0 || !api.IsCurrent() && !api.mayBePrivate(ctx, arguments...) {
+		if len(arguments) == 0 {
 			return nil, methods.ErrPass
 		}
-		if _, err := api.executedBlock(ctx, nil); err != nil { // a target may be new
-			return nil, err
-		}
-		if !slices.ContainsFunc(arguments, api.isPrivate) {
-			return nil, cmp.Or(api.checkNotMissed(ctx, arguments...), methods.ErrPass)
+		if !slices.ContainsFunc(arguments, api.isPrivate) { // a target may be new
+			if _, err := api.enter(ctx, nil, addresses(arguments...)); err != nil {
+				return nil, passPublic(err)
+			}
 		}
 		return runPrivately(ctx)
 	}
@@ -191,6 +180,7 @@ func (api *API) callResult(ctx context.Context, _ *jsonrpc.Request, args *txArgs
 // gasEstimate answers eth_estimateGas with an amount that suffices for the call. That can be more than the call used, because a
 // contract keeps a 64th of its gas from the contracts that it calls.
 func (api *API) gasEstimate(ctx context.Context, _ *jsonrpc.Request, args *txArgs, block *rpc.BlockNumberOrHash) (any, error) {
+	args.IsTrial = true
 	if err := api.resolveTarget(ctx, args); err != nil {
 		return nil, err
 	}
@@ -220,11 +210,11 @@ func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrH
 	if args.Message {
 		return &private.Result{GasUsed: api.intrinsicGas(args.To, args.Data)}, nil
 	}
-	call, number, err := api.callAt(ctx, args, block)
+	call, view, err := api.callAt(ctx, args, block)
 	if err != nil {
 		return nil, err
 	}
-	result, err := api.Call(ctx, call, number)
+	result, err := view.Call(ctx, call, view.Block)
 	if err != nil {
 		return nil, err
 	}
@@ -234,14 +224,20 @@ func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrH
 	return result, result.Err
 }
 
-// callAt returns the call for the executor, and the number of its block.
-func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*private.Transaction, uint64, error) {
-	number, err := api.executedBlock(ctx, block)
+// callAt returns the call for the executor, and the view of its block.
+func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*private.Transaction, *private.View, error) {
+	scope := private.Scope{ReadsState: true} // the executor judges the contracts that these call
+	if args.To != nil && api.isPrivate(*args.To) {
+		scope.Addresses = []common.Address{*args.To}
+	} else if args.To != nil && *args.To == multicall3 {
+		scope.Addresses = slices.DeleteFunc(addressesIn(args.Data), func(a common.Address) bool { return !api.isPrivate(a) })
+	}
+	view, err := api.enter(ctx, block, scope)
 	if err != nil {
-		return nil, 0, err
+		return nil, nil, err
 	}
 	if err := args.Overrides.Check(); err != nil {
-		return nil, 0, err
+		return nil, nil, err
 	}
 	call := args.Transaction
 	if block != nil {
@@ -251,16 +247,16 @@ func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumber
 	// A private contract runs with its own parties. Other code sees the contracts of the transaction's parties.
 	if args.parties != nil && (args.To == nil || !api.isPrivate(*args.To)) {
 		if err := api.resolveNames(ctx, args.parties); err != nil {
-			return nil, 0, err
+			return nil, nil, err
 		}
 		if call.Parties, err = api.PartiesOfNew(ctx, args.from, args.to); err != nil {
-			return nil, 0, err
+			return nil, nil, err
 		}
 	}
 	if args.To == nil {
 		call.Nonce, err = api.nonceFor(ctx, args) // it gives the new contract its address, which must be free
 	}
-	return &call, number, err
+	return &call, view, err
 }
 
 func reverted(data []byte) *jsonrpc.Error {

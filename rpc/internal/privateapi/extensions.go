@@ -33,7 +33,7 @@ func (api *API) extendContract(req *jsonrpc.Request) (methods.Handler, error) {
 		if !isKey(key) {
 			return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%q is not the key of a transaction manager (32 bytes in base64)", party)
 		}
-		if _, err := api.executedBlock(ctx, nil); err != nil {
+		if _, err := api.enter(ctx, nil, lists); err != nil {
 			return nil, err
 		}
 		if !api.isPrivate(contract) {
@@ -108,7 +108,7 @@ func (api *API) sendTo(
 
 // extension returns the extension at that address.
 func (api *API) extension(ctx context.Context, address common.Address) (*private.Extension, error) {
-	if _, err := api.isPrivateNow(ctx, address); err != nil {
+	if err := unlessPublic(api.enter(ctx, nil, addresses(address))); err != nil {
 		return nil, err
 	}
 	all, err := api.Extensions()
@@ -152,7 +152,7 @@ func extensionStatus(extension *private.Extension) any {
 // activeExtensions answers quorumExtension_activeExtensionContracts.
 func (api *API) activeExtensions(*jsonrpc.Request) (methods.Handler, error) {
 	return func(ctx context.Context) (any, error) {
-		if _, err := api.executedBlock(ctx, nil); err != nil {
+		if _, err := api.enter(ctx, nil, lists); err != nil {
 			return nil, err
 		}
 		all, err := api.Extensions()

@@ -46,19 +46,19 @@ func TestContractsAreExtendedAsInGoQuorum(t *testing.T) {
 			`"recipient":"%s","recipientPtmKey":"%s"}]`, lower(contract), lower(alice), lower(open), lower(public), keys[2]), nil, nil, nil},
 		{"generateExtensionApprovalUuid", fmt.Sprintf(`["%v","%v",%s]`, open, public, by), `"result":"` + lower(open), nil, nil, nil},
 	} {
-		x.sealed = nil
+		x.delivered = nil
 		if found := rpctest.Call(t, port, "quorumExtension_"+tc.method, tc.params); !strings.Contains(found, tc.expected) {
 			t.Errorf("%s: %s", tc.method, found)
 		}
 		if tc.data == nil {
-			if len(x.sealed) > 0 {
+			if len(x.delivered) > 0 {
 				t.Errorf("%s sends", tc.method)
 			}
 			continue
 		}
-		if len(x.sealed) != 1 || !bytes.Equal(x.sealed[0].Data, tc.data) || !slices.Equal(x.sealed[0].Parties, tc.parties) ||
-			(tc.to == nil) != (x.sealed[0].To == nil) || tc.to != nil && *x.sealed[0].To != *tc.to {
-			t.Errorf("%s: %+v", tc.method, x.sealed)
+		if len(x.delivered) != 1 || !bytes.Equal(x.delivered[0].Data, tc.data) || !slices.Equal(x.delivered[0].Parties, tc.parties) ||
+			(tc.to == nil) != (x.delivered[0].To == nil) || tc.to != nil && *x.delivered[0].To != *tc.to {
+			t.Errorf("%s: %+v", tc.method, x.delivered)
 		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -92,12 +91,8 @@ func (api *API) filterChanges(req *jsonrpc.Request) (methods.Handler, error) {
 		}
 		logs, err := filter.cursor.advance(ctx, head)
 		// A client that names a private contract learns why its logs are missing.
-		query := filter.cursor.query
-		if err == nil && len(logs) == 0 && (slices.ContainsFunc(query.Addresses, api.isPrivate) ||
-			len(query.Addresses) > 0 && api.IsSyncing() && api.mayBePrivate(ctx, query.Addresses...)) {
-			if err = api.waitFor(ctx, head); err == nil {
-				_, err = api.Logs(ctx, logQuery(query, 0, head, head, 0))
-			}
+		if named := filter.cursor.query.Addresses; err == nil && len(logs) == 0 && len(named) > 0 {
+			err = unlessPublic(api.gate.Enter(ctx, head, addresses(named...), executionTimeout))
 		}
 		return logs, err
 	}, nil
@@ -110,15 +105,12 @@ func (api *API) filterLogs(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, nil
 	}
 	query := &jsonrpc.Request{Method: "eth_getLogs", Params: filter.params}
-	merged, err := api.getLogs(query)
 	return func(ctx context.Context) (any, error) {
-		if merged != nil {
-			if logs, err := merged(ctx); err != methods.ErrPass {
-				return logs, err
-			}
+		if logs, err := api.mergedLogs(ctx, query, filter.cursor.query); err != methods.ErrPass {
+			return logs, err
 		}
 		return api.geth.GetLogs(ctx, query)
-	}, err
+	}, nil
 }
 
 // uninstallFilter answers eth_uninstallFilter.

@@ -25,10 +25,11 @@ type group struct {
 
 // group returns the URL's group. It waits for the latest block, which may have changed the parties.
 func (u *privateURL) group(ctx context.Context) (*group, error) {
-	block, err := u.api.executedBlock(ctx, nil)
+	view, err := u.api.enter(ctx, nil, lists)
 	if err != nil {
 		return nil, err
 	}
+	block := view.Block
 	find := func(chainID uint64) (*private.Group, error) { return u.api.GroupWithChainID(ctx, chainID, block) }
 	if u.listed != nil {
 		g, err := u.api.groupOf(ctx, u.listed, block)
@@ -55,6 +56,9 @@ func (u *privateURL) recipients(ctx context.Context) ([]string, error) {
 	}
 	return g.recipients, nil
 }
+
+// nonces returns the scope of the group's nonces.
+func (g *group) nonces() private.Scope { return private.Scope{Parties: g.parties, OnlyNonces: true} }
 
 // wrongChain returns the error for a transaction that was signed for another chain.
 func (g *group) wrongChain(given *big.Int) error {
@@ -93,11 +97,11 @@ func (api *API) privateGroup(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, err
 	}
 	return func(ctx context.Context) (any, error) {
-		block, err := api.executedBlock(ctx, nil)
+		view, err := api.enter(ctx, nil, lists)
 		if err != nil {
 			return nil, err
 		}
-		g, err := api.groupOf(ctx, recipients, block)
+		g, err := api.groupOf(ctx, recipients, view.Block)
 		if err != nil {
 			return nil, err
 		}
@@ -113,21 +117,22 @@ func (api *API) privateGroups(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, err
 	}
 	return func(ctx context.Context) (any, error) {
-		block, err := api.executedBlock(ctx, nil)
+		view, err := api.enter(ctx, nil, lists)
 		if err != nil {
 			return nil, err
 		}
-		groups, err := api.Groups(ctx, block)
-		all, countOf := []map[string]any{}, api.ContractCounts()
+		groups, err := api.Groups(ctx, view.Block)
+		all := []map[string]any{}
 		for _, g := range groups {
-			fields, contracts, next := api.groupFields(g), countOf(g.Parties), g.FirstNonce
+			fields, next := api.groupFields(g), g.FirstNonce
+			contracts, isFinal := api.GroupFacts(g.Parties)
 			if account != nil {
-				if next, err = api.GroupNonce(g.Parties, *account, block); err != nil {
+				if next, err = view.GroupNonce(g.Parties, *account, view.Block); err != nil {
 					return nil, err
 				}
 				fields["sent"] = next - g.FirstNonce
 			}
-			if fields["contracts"] = contracts; contracts > 0 || next > g.FirstNonce {
+			if fields["contracts"], fields["final"] = contracts, isFinal; contracts > 0 || next > g.FirstNonce {
 				all = append(all, fields)
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/subscription"
 )
 
@@ -24,57 +24,40 @@ const (
 	headRetry       = time.Second // between attempts to show a header that is held back
 )
 
-// lastComplete returns the last block of which the node has all the group's events. It fails while events of old blocks may
-// still arrive: a lower number would look like a reorganisation.
-func (u *privateURL) lastComplete(ctx context.Context) (uint64, error) {
-	status := u.api.Status()
-	if status.Syncing {
-		return 0, errFetching
-	} else if len(status.Behind) == 0 && len(status.NotCompared) == 0 && len(status.Stopped) == 0 {
-		return status.Block, nil
-	}
-	g, err := u.knownGroup(ctx)
-	if err != nil {
-		return 0, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, executionTimeout)
-	defer cancel()
-	if u.api.WaitForPayloads(ctx, g.Parties) != nil {
-		return 0, errFetching
-	}
-	status = u.api.Status()
-	if err := u.api.CheckComplete(g.Parties); err != nil {
-		return 0, err
-	}
-	for _, stopped := range status.Stopped {
-		if parties, _ := u.api.Contract(stopped.Contract); slices.Equal(parties, g.Parties) {
-			return 0, jsonrpc.Errorf(jsonrpc.CodeServer, "the group's contract %v is stopped, so this node may lack some of "+
-				"its events: see `quorumkit status`", stopped.Contract)
-		}
-	}
-	return status.Block, nil
+// groupView is a view for all results of a URL's group.
+type groupView struct {
+	*private.View
+	group *private.Group
+	chain private.GroupChain
 }
 
-// waitForEvents waits until the node has all the group's events of a block.
-func (u *privateURL) waitForEvents(ctx context.Context, block uint64) error {
-	if err := u.api.waitFor(ctx, block); err != nil {
-		return err
+// enter passes the gate for the URL's group. Its parties are known only once the block has run.
+func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Duration) (v groupView, err error) {
+	if _, err = u.api.gate.Enter(ctx, block, lists, patience); err != nil {
+		return v, err
 	}
-	_, err := u.lastComplete(ctx)
-	return err
+	if v.group, err = u.knownGroup(ctx); err != nil {
+		return v, err
+	}
+	if v.View, err = u.api.gate.Enter(ctx, block, private.Scope{Parties: v.group.Parties}, patience); err != nil {
+		return v, err
+	}
+	v.chain, err = u.api.ChainOf(v.group)
+	return v, err
 }
 
 // head returns the latest block of the group's chain. It waits for geth's, so that a client finds a block that it has seen.
+// It fails while events of old blocks may still arrive: a lower number would look like a reorganisation.
 func (u *privateURL) head(ctx context.Context) (uint64, error) {
 	latest, err := u.api.geth.BlockNumber(ctx)
 	if err != nil {
 		return 0, err
 	}
-	if err := u.api.waitFor(ctx, latest); err != nil && u.api.IsSyncing() {
-		return 0, err
+	if _, err = u.enter(ctx, latest, executionTimeout); hasNotRun(err) {
+		latest = min(latest, u.api.Block())
+		_, err = u.enter(ctx, latest, 0)
 	}
-	complete, err := u.lastComplete(ctx)
-	return min(latest, complete), err
+	return latest, err
 }
 
 func (u *privateURL) blockNumber(*jsonrpc.Request) (methods.Handler, error) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"math/big"
 	"slices"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -26,56 +27,93 @@ func (api *API) getLogs(req *jsonrpc.Request) (methods.Handler, error) {
 	if req.DecodeParams(&query) != nil || api.areKnownPublic(query.Addresses) {
 		return nil, nil // geth reports what is wrong with the query
 	}
-	return func(ctx context.Context) (any, error) {
-		from, to, err := api.blockRange(ctx, &query)
-		if err != nil || from > to {
-			return nil, methods.ErrPass
+	return func(ctx context.Context) (any, error) { return api.mergedLogs(ctx, req, &query) }, nil
+}
+
+// getLogs answers eth_getLogs at a private URL, where public logs can have other indexes than geth's.
+func (u *privateURL) getLogs(req *jsonrpc.Request) (methods.Handler, error) {
+	var query filters.FilterCriteria
+	if req.DecodeParams(&query) != nil || !u.api.areKnownPublic(query.Addresses) {
+		return nil, nil
+	}
+	return func(ctx context.Context) (any, error) { return u.api.mergedLogs(ctx, req, &query) }, nil
+}
+
+func (api *API) mergedLogs(ctx context.Context, req *jsonrpc.Request, query *filters.FilterCriteria) (any, error) {
+	from, to, err := api.blockRange(ctx, query)
+	if err != nil || from > to {
+		return nil, methods.ErrPass
+	}
+	limit := api.geth.MaxLogs
+	private, err := api.privateLogs(ctx, query, from, to, limit, executionTimeout)
+	if err != nil {
+		return nil, advisePublic(ctx, err)
+	}
+	if from < to && limit > 0 && len(private) > limit {
+		return nil, geth.TooManyLogs(limit, from, private[limit].BlockNumber)
+	}
+	if len(private) == 0 && urlOf(ctx) == nil {
+		return nil, methods.ErrPass
+	}
+	// geth gets the client's own query, so that geth's limits and errors apply.
+	public, err := api.geth.GetLogs(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	// geth may have a newer block by now, whose private logs do not exist yet.
+	public = slices.DeleteFunc(public, func(log json.RawMessage) bool { return blockOf(log) > to })
+	if err := api.numberPublicLogs(ctx, public); err != nil {
+		return nil, err
+	}
+	return mergeLogs(public, private), nil
+}
+
+// blockOf returns the block of one of geth's logs, receipts or transactions.
+func blockOf(object json.RawMessage) uint64 {
+	block, _ := geth.ParseBlockNumber(gjson.GetBytes(object, "blockNumber").Str)
+	return block
+}
+
+// privateLogs returns the private logs of a range of blocks, as the request's URL shows them.
+func (api *API) privateLogs(
+	ctx context.Context, query *filters.FilterCriteria, from, to uint64, limit int, patience time.Duration,
+) (_ []*types.Log, err error) {
+	var v groupView
+	scope := private.Scope{Addresses: query.Addresses, AllGroups: len(query.Addresses) == 0}
+	if u := urlOf(ctx); u != nil && scope.AllGroups {
+		v, err = u.enter(ctx, to, patience)
+	} else if v.View, err = api.gate.Enter(ctx, to, scope, patience); err == nil {
+		v.chain, err = viewedChain(ctx)
+	}
+	if err != nil {
+		return nil, unlessPublic(nil, err)
+	}
+	return v.Logs(ctx, private.LogQuery{From: from, To: to, Addresses: query.Addresses, Topics: query.Topics, Chain: v.chain, Limit: limit})
+}
+
+// numberPublicLogs gives geth's logs, which must be in order, the indexes that they have at the request's URL.
+func (api *API) numberPublicLogs(ctx context.Context, logs []json.RawMessage) error {
+	u := urlOf(ctx)
+	if u == nil || len(logs) == 0 {
+		return nil
+	}
+	last := blockOf(logs[len(logs)-1])
+	if _, err := api.gate.Enter(ctx, last, lists, executionTimeout); err != nil {
+		return err
+	}
+	if chain, err := viewedChain(ctx); err != nil || !chain.IsOrdered(last) {
+		return err
+	}
+	view, err := u.enter(ctx, last, executionTimeout)
+	for i := 0; i < len(logs) && err == nil; i++ {
+		var place struct{ TransactionIndex, LogIndex hexutil.Uint }
+		json.Unmarshal(logs[i], &place) // geth wrote it
+		var added uint
+		if added, err = view.LogsBefore(view.chain, blockOf(logs[i]), uint(place.TransactionIndex)); added > 0 {
+			logs[i] = withFields(logs[i], fields{"logIndex": place.LogIndex + hexutil.Uint(added)})
 		}
-		wait := api.waitFor
-		if u := urlOf(ctx); u != nil && len(query.Addresses) == 0 { // Logs checks the contracts that a query names
-			wait = u.waitForEvents
-		}
-		if err := wait(ctx, to); err != nil {
-			if !api.mayBePrivate(ctx, query.Addresses...) {
-				return nil, methods.ErrPass
-			}
-			return nil, err
-		}
-		if err := api.checkNotMissed(ctx, query.Addresses...); err != nil {
-			return nil, err
-		}
-		if urlOf(ctx) == nil && len(query.Addresses) == 0 { // any group may have matching logs
-			if err := api.CheckComplete(nil); err != nil {
-				return nil, err
-			}
-		}
-		limit := api.geth.MaxLogs
-		chainID, err := viewedChainID(ctx)
-		if err != nil {
-			return nil, err
-		}
-		private, err := api.Logs(ctx, logQuery(&query, chainID, from, to, limit))
-		if err != nil {
-			return nil, err
-		}
-		if from < to && limit > 0 && len(private) > limit {
-			return nil, geth.TooManyLogs(limit, from, private[limit].BlockNumber)
-		}
-		if len(private) == 0 {
-			return nil, methods.ErrPass
-		}
-		// geth gets the client's own query, so that geth's limits and errors apply.
-		public, err := api.geth.GetLogs(ctx, req)
-		if err != nil {
-			return nil, err
-		}
-		// geth may have a newer block by now, whose private logs do not exist yet.
-		public = slices.DeleteFunc(public, func(log json.RawMessage) bool {
-			block, _ := geth.ParseBlockNumber(gjson.GetBytes(log, "blockNumber").Str)
-			return block > to
-		})
-		return mergeLogs(public, private), nil
-	}, nil
+	}
+	return err
 }
 
 // areKnownPublic reports whether a query names only contracts that are known to be public.
@@ -110,11 +148,6 @@ func (api *API) blockRange(ctx context.Context, query *filters.FilterCriteria) (
 		to, err = resolve(query.ToBlock)
 	}
 	return from, min(to, head), err
-}
-
-// logQuery returns the query for the private logs of a range of blocks.
-func logQuery(query *filters.FilterCriteria, chainID, from, to uint64, limit int) private.LogQuery {
-	return private.LogQuery{From: from, To: to, Addresses: query.Addresses, Topics: query.Topics, ChainID: chainID, Limit: limit}
 }
 
 // publicLogs returns geth's logs of a range of blocks, however long it is.
@@ -155,14 +188,12 @@ type logCursor struct {
 	api                     *API
 	query                   *filters.FilterCriteria
 	url                     *privateURL // nil at the plain URL
-	chainID                 uint64      // of the URL's group
 	nextPublic, nextPrivate uint64      // the first blocks whose logs the client lacks
 }
 
 // newLogCursor returns a cursor at the block after geth's latest.
 func (api *API) newLogCursor(ctx context.Context, query *filters.FilterCriteria) (*logCursor, error) {
-	chainID, err := viewedChainID(ctx)
-	if err != nil {
+	if _, err := viewedChain(ctx); err != nil {
 		return nil, err
 	}
 	head, err := api.geth.BlockNumber(ctx)
@@ -170,37 +201,41 @@ func (api *API) newLogCursor(ctx context.Context, query *filters.FilterCriteria)
 	if first := query.FromBlock; first != nil && first.Sign() > 0 {
 		next = max(next, first.Uint64())
 	}
-	return &logCursor{api, query, urlOf(ctx), chainID, next, next}, err
+	return &logCursor{api, query, urlOf(ctx), next, next}, err
 }
 
 // advance returns the new logs up to a block. Private logs that are not available now stay for a later call.
 func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
+	ctx = context.WithValue(ctx, urlKey{}, c.url)
 	if last := c.query.ToBlock; last != nil && last.Sign() >= 0 {
 		head = min(head, last.Uint64())
 	}
 	// Wait for the executor, so that the logs are in the order of the chain, unless it is known to be behind.
-	if c.nextPublic <= min(head, c.api.Block()+1) && !c.api.IsSyncing() {
-		c.api.waitFor(ctx, head)
+	if c.nextPublic <= min(head, c.api.Block()+1) && c.nextPrivate == c.nextPublic {
+		c.api.gate.Enter(ctx, head, lists, executionTimeout)
 	}
+	executed := min(head, c.api.Block())
 	if c.url != nil {
-		complete, err := c.url.lastComplete(ctx)
-		if err != nil {
+		if _, err := c.url.enter(ctx, executed, 0); err != nil {
 			return []any{}, nil
 		}
-		head = min(head, complete)
+		head = executed
 	}
 	var public []json.RawMessage
 	if c.nextPublic <= head {
 		var err error
-		if public, err = c.api.publicLogs(ctx, c.query, c.nextPublic, head); err != nil {
+		if public, err = c.api.publicLogs(ctx, c.query, c.nextPublic, head); err == nil {
+			err = c.api.numberPublicLogs(ctx, public)
+		}
+		if err != nil {
 			return nil, err
 		}
 		c.nextPublic = head + 1
 	}
 	var private []*types.Log
-	if executed := min(head, c.api.Block()); c.nextPrivate <= executed && !c.api.IsSyncing() {
+	if c.nextPrivate <= executed {
 		var err error
-		if private, err = c.api.Logs(ctx, logQuery(c.query, c.chainID, c.nextPrivate, executed, 0)); err == nil {
+		if private, err = c.api.privateLogs(ctx, c.query, c.nextPrivate, executed, 0, 0); err == nil {
 			c.nextPrivate = executed + 1
 		}
 	}

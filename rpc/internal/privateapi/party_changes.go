@@ -22,13 +22,15 @@ import (
 // transactions can use them.
 func (api *API) registerPartyChanges(table *methods.Table) {
 	for name, method := range map[string]methods.Method{
-		"quorumkit_privateMembers":     {Right: auth.Read, Route: api.privateMembers},
-		"quorumkit_privateContracts":   {Right: auth.Read, Route: api.privateContracts},
-		"quorumkit_privateGroups":      {Right: auth.Read, Route: api.privateGroups},
-		"quorumkit_privateParties":     {Right: auth.Read, Route: api.privateParties},
-		"quorumkit_partyChanges":       {Right: auth.Read, Route: api.partyChanges},
-		"quorumkit_proposePartyChange": {Right: auth.Sign, Route: api.proposePartyChange},
-		"quorumkit_votePartyChange":    {Right: auth.Sign, Route: api.votePartyChange},
+		"quorumkit_privateMembers":      {Right: auth.Read, Route: api.privateMembers},
+		"quorumkit_privateContracts":    {Right: auth.Read, Route: api.privateContracts},
+		"quorumkit_privateGroups":       {Right: auth.Read, Route: api.privateGroups},
+		"quorumkit_privateParties":      {Right: auth.Read, Route: api.privateParties},
+		"quorumkit_partyChanges":        {Right: auth.Read, Route: api.partyChanges},
+		"quorumkit_proposePartyChange":  {Right: auth.Sign, Route: api.proposePartyChange},
+		"quorumkit_votePartyChange":     {Right: auth.Sign, Route: api.votePartyChange},
+		"quorumkit_voidPrivate":         {Right: auth.Sign, Route: api.voidPrivate},
+		"quorumkit_acknowledgeIncident": {Right: auth.Sign, Route: api.acknowledgeIncident},
 	} {
 		method.Module, method.Private = "eth", true
 		table.Add(name, method)
@@ -42,7 +44,7 @@ func (api *API) registerPartyChanges(table *methods.Table) {
 // afterLatestBlock delays a handler until the private transactions of geth's latest block have run.
 func (api *API) afterLatestBlock(handler methods.Handler) methods.Handler {
 	return func(ctx context.Context) (any, error) {
-		if _, err := api.executedBlock(ctx, nil); err != nil {
+		if _, err := api.enter(ctx, nil, lists); err != nil {
 			return nil, err
 		}
 		return handler(ctx)
@@ -79,10 +81,14 @@ func (api *API) privateParties(req *jsonrpc.Request) (methods.Handler, error) {
 	if address == nil {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the first argument is the contract's address")
 	}
-	return api.afterLatestBlock(func(context.Context) (any, error) {
-		parties, _ := api.Contract(*address)
-		return parties, nil
-	}), nil
+	return func(ctx context.Context) (any, error) {
+		err := unlessPublic(api.enter(ctx, nil, addresses(*address)))
+		parties, isPrivate := api.Contract(*address)
+		if isPrivate && !hasNotRun(err) { // a change of parties is the way out for a contract that cannot be read
+			err = nil
+		}
+		return parties, err
+	}, nil
 }
 
 // partyChanges answers quorumkit_partyChanges. The option pending leaves out the changes that have ended. The option progressOf
@@ -226,7 +232,10 @@ func (api *API) votePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
 		case *approves && change.HasApproved && change.State != private.ChangeDeclined && change.State != private.ChangeVoid,
 			!*approves && change.State == private.ChangeDeclined:
 			return nil, nil
-		case !*approves && change.WasAbsent && change.State == private.ChangeDone: // an objection
+		case !*approves && change.WasAbsent && change.State == private.ChangeDone:
+			if hash, err := api.Object(ctx, address); hash != nil || err != nil {
+				return hash, err
+			}
 		case change.State != private.ChangeOpen:
 			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "the party change %v takes no more votes: it is %s", address, change.State)
 		}

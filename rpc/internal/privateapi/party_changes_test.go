@@ -17,7 +17,7 @@ import (
 
 // fakeParties is the part of fakeExecutor that lists and changes parties.
 type fakeParties struct {
-	executor // for the methods that no test calls
+	fakeNode // for the methods that no test calls
 	changes  []private.PartyChange
 	planned  private.ChangeRequest
 	open     *common.Address
@@ -52,10 +52,10 @@ func TestProposalIsSentOnlyWhenNeeded(t *testing.T) {
 	}
 	propose := func(fields, want string, sends int) {
 		t.Helper()
-		x.sealed = nil
+		x.delivered = nil
 		got := rpctest.Call(t, port, "quorumkit_proposePartyChange", fmt.Sprintf(`[{"contracts":["%v"],"from":"%v",%s}]`, contract, alice, fields))
-		if !strings.Contains(got, want) || len(x.sealed) != sends {
-			t.Errorf("%s: got %s after %d sends, want %s", fields, got, len(x.sealed), want)
+		if !strings.Contains(got, want) || len(x.delivered) != sends {
+			t.Errorf("%s: got %s after %d sends, want %s", fields, got, len(x.delivered), want)
 		}
 	}
 	propose(`"add":["node2"]`, fmt.Sprintf(`{"address":"%s","transaction":"%v"`, lower(crypto.CreateAddress(alice, 7)), markerTx), 1)
@@ -83,11 +83,11 @@ func TestRepeatedVoteSendsNothing(t *testing.T) {
 		{private.PartyChange{State: private.ChangeOpen}, "null", "true to approve"},
 	} {
 		tc.change.Address = contract
-		x.sealed, x.changes = nil, []private.PartyChange{tc.change}
+		x.delivered, x.changes = nil, []private.PartyChange{tc.change}
 		got := rpctest.Call(t, port, "quorumkit_votePartyChange", fmt.Sprintf(`["%v",%s,{"from":"%v"}]`, contract, tc.vote, alice))
-		sent := len(x.sealed) == 1 && bytes.Equal(x.sealed[0].Data, private.ExtensionVote(tc.vote == "true"))
+		sent := len(x.delivered) == 1 && bytes.Equal(x.delivered[0].Data, private.ExtensionVote(tc.vote == "true"))
 		if !strings.Contains(got, tc.want) || sent != (tc.want == markerTx.Hex()) {
-			t.Errorf("%+v: got %s, and sent %v", tc, got, x.sealed)
+			t.Errorf("%+v: got %s, and sent %v", tc, got, x.delivered)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 // registerPublicOnly guards geth's methods that see only the public state. They would take a private contract for an empty
@@ -58,10 +59,10 @@ func (api *API) checkPublic(req *jsonrpc.Request) (methods.Handler, error) {
 
 // refusePrivate returns an error if one of the addresses is a private contract, or if the node cannot tell.
 func (api *API) refusePrivate(ctx context.Context, addresses []common.Address, blind, instead string) error {
-	if len(addresses) == 0 || !api.IsCurrent() && !api.mayBePrivate(ctx, addresses...) {
+	if len(addresses) == 0 {
 		return nil
 	}
-	_, err := api.executedBlock(ctx, nil) // a contract may be new
+	err := unlessPublic(api.enter(ctx, nil, private.Scope{Addresses: addresses})) // a contract may be new
 	if i := slices.IndexFunc(addresses, api.isPrivate); i >= 0 {
 		return errCannotSee(addresses[i], blind, instead)
 	}

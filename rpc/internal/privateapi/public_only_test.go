@@ -45,8 +45,8 @@ func TestRequestsThatGoQuorumTakesAreSent(t *testing.T) {
 			t.Errorf("%s: %s", fields, got)
 		}
 	}
-	if len(x.sealed) != 2 || !x.sealed[1].Message {
-		t.Errorf("%+v", x.sealed)
+	if len(x.delivered) != 2 || !x.delivered[1].Message {
+		t.Errorf("%+v", x.delivered)
 	}
 }
 

@@ -3,14 +3,13 @@ package privateapi
 import (
 	"context"
 	"encoding/json"
-	"sync"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/tidwall/gjson"
 
-	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private"
@@ -59,76 +58,139 @@ func withHash(receipt any, hash common.Hash) json.RawMessage {
 // mergedReceipt returns the receipt of the private transaction if this node is a party, and the public receipt otherwise. A
 // marker has no receipt before its block has run, so that clients ask again.
 func (api *API) mergedReceipt(ctx context.Context, public json.RawMessage) (any, error) {
-	receipt, isPending, err := api.privateResult(ctx, public)
-	switch {
-	case isPending:
-		return nil, nil
-	case err != nil:
-		return nil, err
-	case receipt != nil:
-		return api.merge(public, receipt, 0), nil
+	receipt, _, err := api.privateResult(ctx, public)
+	var shown any
+	if err == nil {
+		shown, err = api.showReceipt(ctx, public, receipt)
 	}
-	return api.withRevertReason(ctx, public), nil
+	if hasNotRun(err) {
+		return nil, nil
+	}
+	return shown, err
+}
+
+// showReceipt returns a receipt as the request's URL shows it. receipt is nil for a public transaction.
+func (api *API) showReceipt(ctx context.Context, public json.RawMessage, receipt *private.Receipt) (any, error) {
+	if receipt != nil {
+		chain, err := viewedChain(ctx)
+		return api.merge(public, chain.Numbered(receipt), 0), err
+	}
+	var logs []json.RawMessage
+	if urlOf(ctx) != nil {
+		json.Unmarshal([]byte(gjson.GetBytes(public, "logs").Raw), &logs) // geth wrote it
+	}
+	if len(logs) == 0 {
+		return api.withRevertReason(ctx, public), nil
+	}
+	err := api.numberPublicLogs(ctx, logs)
+	return withFields(public, fields{"logs": logs}), err
 }
 
 // privateReceipt is like mergedReceipt, without public receipts.
 func (api *API) privateReceipt(ctx context.Context, public json.RawMessage) (any, error) {
-	receipt, isPending, err := api.privateResult(ctx, public)
-	if isPending {
+	receipt, _, err := api.privateResult(ctx, public)
+	if hasNotRun(err) {
 		return nil, nil
 	} else if receipt == nil || err != nil {
 		return nil, err
 	}
-	return api.merge(public, receipt, 0), nil
+	return api.showReceipt(ctx, public, receipt)
 }
 
 // blockReceipts returns geth's result of eth_getBlockReceipts as the request's URL shows it.
-func (api *API) blockReceipts(ctx context.Context, list gjson.Result) (any, error) {
+func (api *API) blockReceipts(ctx context.Context, list gjson.Result) (_ any, err error) {
 	all := list.Array()
-	receipts, chainID := make([]any, len(all)), sync.OnceValues(func() (uint64, error) { return viewedChainID(ctx) })
+	var own groupView
+	if u := urlOf(ctx); u != nil && len(all) > 0 {
+		if own, err = u.enter(ctx, blockOf(json.RawMessage(all[0].Raw)), executionTimeout); err != nil {
+			return nil, err
+		}
+	}
+	receipts := make([]any, len(all))
 	for i, each := range all {
 		public := json.RawMessage(each.Raw)
-		receipt, _, err := api.privateResult(ctx, public)
+		var receipt *private.Receipt
+		if own.View == nil || !own.chain.IsOrdered(own.Block) {
+			receipt, _, err = api.privateResult(ctx, public)
+		} else {
+			receipt, err = api.ownResult(ctx, own, public)
+		}
+		if err == nil && receipt != nil {
+			receipts[i] = api.merge(public, own.chain.Numbered(receipt), own.chain.ID)
+		} else if err == nil {
+			receipts[i], err = api.showReceipt(ctx, public, nil)
+		}
 		if err != nil {
-			return nil, err
+			return nil, advisePublic(ctx, err)
 		}
-		if receipt == nil {
-			receipts[i] = api.withRevertReason(ctx, public)
-			continue
-		}
-		id, err := chainID()
-		if err != nil {
-			return nil, err
-		}
-		receipts[i] = api.merge(public, receipt, id)
 	}
 	return listOf(receipts), nil
 }
 
-// privateResult returns the executor's receipt for one of geth's, or nil if this node is no party. If the block has not run
-// in time, isPending is set and the error says why.
-func (api *API) privateResult(ctx context.Context, public json.RawMessage) (_ *private.Receipt, isPending bool, _ error) {
-	fields := gjson.GetManyBytes(public, "transactionHash", "blockNumber", "to")
-	hash, to := common.HexToHash(fields[0].Str), common.HexToAddress(fields[2].Str)
-	block, _ := geth.ParseBlockNumber(fields[1].Str)
-	hasRun, isCreation := block <= api.Block() && !api.IsSyncing(), fields[2].Str == ""
-	switch {
-	case to == private.MarkerAddress || !isCreation && api.isPrivate(to):
-	case hasRun && !isCreation:
-		return nil, false, nil
-	case !hasRun:
-		// A transaction with v 37 or 38 may create a private contract, or call one that the executor does not know yet. Other
-		// transactions must not wait for the executor.
-		var tx struct{ Input hexutil.Bytes }
-		if err := api.geth.Call(ctx, &tx, "eth_getTransactionByHash", hash); err != nil || len(tx.Input) != payloadHashLength {
-			return nil, false, err
+// ownResult is privateResult for the chain of a final group, which waits for no other group.
+func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMessage) (*private.Receipt, error) {
+	receipt, err := own.Receipt(common.HexToHash(gjson.GetBytes(public, "transactionHash").Str), own.Block)
+	if err != nil || receipt != nil && own.chain.Shows(receipt) {
+		return receipt, err
+	}
+	if parties, _ := api.Contract(common.HexToAddress(gjson.GetBytes(public, "to").Str)); slices.Equal(parties, own.group.Parties) {
+		return api.unannounced(ctx, own.View, public)
+	}
+	return nil, nil
+}
+
+// privateResult returns the executor's receipt for one of geth's, or nil if this node is no party. The view is nil if the
+// executor has never seen the transaction.
+func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*private.Receipt, *private.View, error) {
+	fields := gjson.GetManyBytes(public, "transactionHash", "to")
+	hash, to, block := common.HexToHash(fields[0].Str), common.HexToAddress(fields[1].Str), blockOf(public)
+	if api.public.Contains(to) && !api.isPrivate(to) {
+		return nil, nil, nil
+	}
+	scope := private.Scope{Transaction: &hash}
+	view, err := api.gate.Enter(ctx, block, scope, 0)
+	if err != nil {
+		// A transaction with v 37 or 38 is its own marker. Other transactions must not wait for the executor.
+		if to != private.MarkerAddress {
+			if has, err := api.hasHashAsData(ctx, hash); !has || err != nil {
+				return nil, nil, err
+			}
+		}
+		if view, err = api.gate.Enter(ctx, block, scope, executionTimeout); err != nil {
+			return nil, nil, err
 		}
 	}
-	if err := api.waitFor(ctx, block); err != nil {
-		return nil, true, err
+	receipt, err := view.Receipt(hash, block)
+	if receipt == nil && err == nil && api.isPrivate(to) {
+		receipt, err = api.unannounced(ctx, view, public)
+		view = nil
 	}
-	receipt, err := api.Receipt(hash)
-	return receipt, false, err
+	return receipt, view, err
+}
+
+// hasHashAsData reports whether the data of a transaction may be the hash of a payload.
+func (api *API) hasHashAsData(ctx context.Context, hash common.Hash) (bool, error) {
+	var tx struct{ Input hexutil.Bytes }
+	err := api.geth.Call(ctx, &tx, "eth_getTransactionByHash", hash)
+	return len(tx.Input) == payloadHashLength, err
+}
+
+// unannounced returns a failed receipt for a transaction that looks like a private call to a final contract, and was published
+// past its parties. Its public receipt would show a success.
+func (api *API) unannounced(ctx context.Context, view *private.View, public json.RawMessage) (*private.Receipt, error) {
+	var tx struct {
+		TransactionHash common.Hash
+		From, To        common.Address
+	}
+	json.Unmarshal(public, &tx) // geth wrote it
+	if needsTags, err := view.NeedsTags(tx.To, view.Block); !needsTags || err != nil {
+		return nil, err
+	}
+	if has, err := api.hasHashAsData(ctx, tx.TransactionHash); !has || err != nil {
+		return nil, err
+	}
+	const reason = "no party's node has announced this transaction, so it does not count: send it with eth_sendRawPrivateTransaction"
+	return &private.Receipt{Transaction: tx.TransactionHash, From: tx.From, To: &tx.To, Reason: reason}, nil
 }
 
 // merge puts the results of a private transaction into the receipt of its marker. If the transaction was signed for the group

@@ -129,19 +129,22 @@ func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block 
 	if err != nil {
 		return 0, err
 	}
-	number, err := api.executedBlock(ctx, &block)
+	scope := g.nonces()
+	if api.isPrivate(account) {
+		scope = private.Scope{Addresses: []common.Address{account}, ReadsState: true}
+	}
+	view, err := api.enter(ctx, &block, scope)
 	if err != nil {
 		return 0, err
-	}
-	if api.isPrivate(account) {
-		return api.Nonce(account, number)
+	} else if scope.ReadsState {
+		return view.Nonce(account, view.Block)
 	}
 	tag, isNumber := block.Number()
 	s := api.signers.get(g.chainID.Uint64(), account, isNumber && tag < 0)
 	if tag == rpc.PendingBlockNumber && isNumber {
 		return api.pendingNonce(ctx, g, account, s)
 	}
-	nonce, err := api.GroupNonce(g.parties, account, number)
+	nonce, err := view.GroupNonce(g.parties, account, view.Block)
 	if nonce == g.firstNonce && s == nil && forksChains(ctx) && !api.isAccount(ctx, account) {
 		return 0, err
 	}
@@ -167,10 +170,11 @@ func (api *API) pendingNonce(ctx context.Context, g *group, account common.Addre
 	if marker != nil {
 		block = max(block, uint64(*marker.BlockNumber))
 	}
-	if err := api.waitFor(ctx, block); err != nil {
+	view, err := api.gate.Enter(ctx, block, g.nonces(), executionTimeout)
+	if err != nil {
 		return 0, err
 	}
-	return api.GroupNonce(g.parties, account, block)
+	return view.GroupNonce(g.parties, account, block)
 }
 
 // sendRaw answers eth_sendRawTransaction and eth_sendRawTransactionSync.
@@ -283,11 +287,14 @@ func (api *API) lockForNonce(
 
 // isPending reports whether a nonce that an account has used belongs to a transaction that has not run yet.
 func (api *API) isPending(ctx context.Context, g *group, account common.Address, nonce uint64) bool {
-	block, err := api.executedBlock(ctx, nil)
-	if err != nil { // the executor is behind
-		block = api.Block()
+	view, err := api.enter(ctx, nil, g.nonces())
+	if hasNotRun(err) {
+		view, err = api.gate.Enter(ctx, api.Block(), g.nonces(), 0)
 	}
-	next, err := api.GroupNonce(g.parties, account, block)
+	if err != nil {
+		return false
+	}
+	next, err := view.GroupNonce(g.parties, account, view.Block)
 	return err == nil && nonce >= next
 }
 

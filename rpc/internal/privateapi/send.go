@@ -63,7 +63,7 @@ func (api *API) prepare(ctx context.Context, args *txArgs) error {
 		return err
 	}
 	if args.gas == nil {
-		args.Gas = maxGas
+		args.Gas, args.IsTrial = maxGas, true
 		_, err := api.try(ctx, args, nil)
 		return err
 	}
@@ -75,7 +75,7 @@ func (api *API) prepare(ctx context.Context, args *txArgs) error {
 }
 
 // checkRightToDecide reserves proposals and votes for keys that may act for the node. A change of parties counts the node that
-// seals the payload, whichever account has signed the transaction.
+// sends the payload, whichever account has signed the transaction.
 func (api *API) checkRightToDecide(ctx context.Context, args *txArgs) error {
 	if !api.DecidesOnParties(&args.Transaction) {
 		return nil
@@ -99,34 +99,54 @@ func (api *API) intrinsicGas(to *common.Address, data []byte) uint64 {
 	return gas
 }
 
-// sendPrepared sends the marker of a transaction. The outbox has it sealed once the marker has passed all checks.
+// sendPrepared sends the marker of a transaction. The outbox has the payload delivered once the marker has passed all checks.
 func (api *API) sendPrepared(ctx context.Context, args *txArgs, alias *outbox.Alias) (common.Hash, error) {
-	var sealed *private.Transaction
-	deliver := func(ctx context.Context, nonce uint64) (payloadHash []byte, err error) {
-		sealed, payloadHash, err = api.seal(ctx, args, nonce)
-		return payloadHash, err
+	sent, draft := args.Transaction, &outbox.Draft{Fields: api.marker(args, args.nonce, nil), Alias: alias}
+	if sent.HasNonce = args.nonce != nil; sent.HasNonce {
+		sent.Nonce = uint64(*args.nonce)
 	}
-	hash, err := api.outbox.Send(ctx, &outbox.Draft{Fields: api.marker(args, args.nonce, nil), Deliver: deliver, Alias: alias})
+	draft.Deliver = func(ctx context.Context) (err error) {
+		draft.Data, err = api.deliver(ctx, &sent, args.parties)
+		return err
+	}
+	hash, err := api.outbox.Send(ctx, draft)
 	if err == nil {
-		api.creations.add(sealed)
+		api.creations.add(&sent)
 	}
 	return hash, err
 }
 
-// seal gives a transaction to the transaction managers of its parties. It returns the transaction as they have it, and the
-// hash of its payload.
-func (api *API) seal(ctx context.Context, args *txArgs, nonce uint64) (*private.Transaction, []byte, error) {
-	// For a client that sends the marker itself, this is the last moment to refuse.
-	if err := api.outbox.CheckRole(ctx, args.From, permissions.Call{To: &private.MarkerAddress}); err != nil {
-		return nil, nil, err
-	}
-	sealed := args.Transaction
-	sealed.Nonce = nonce
-	payloadHash, err := api.Seal(ctx, &sealed, args.from, args.to)
+// deliver is [private.Sender.Prepare] with the errors for a client.
+func (api *API) deliver(ctx context.Context, t *private.Transaction, p *parties) (private.MarkerFunc, error) {
+	markerFor, err := api.Prepare(ctx, t, p.from, p.to)
 	if err != nil {
-		return nil, nil, notSent(err)
+		return nil, notSent(err)
 	}
-	return &sealed, payloadHash, nil
+	return func(ctx context.Context, nonce uint64) ([]byte, error) {
+		data, err := markerFor(ctx, nonce)
+		if err != nil {
+			return nil, notSent(err)
+		}
+		return data, nil
+	}, nil
+}
+
+// markerData delivers a transaction whose marker the client sends itself, and returns the marker's data.
+func (api *API) markerData(ctx context.Context, args *txArgs, nonce uint64) ([]byte, error) {
+	if err := api.outbox.CheckRole(ctx, args.From, permissions.Call{To: &private.MarkerAddress}); err != nil { // the last moment to refuse
+		return nil, err
+	}
+	sent := args.Transaction
+	sent.Nonce, sent.HasNonce = nonce, true
+	markerFor, err := api.deliver(ctx, &sent, args.parties)
+	if err != nil {
+		return nil, err
+	}
+	data, err := markerFor(ctx, nonce)
+	if err == nil {
+		api.creations.add(&sent)
+	}
+	return data, err
 }
 
 // marker returns the public transaction for a payload, for geth to complete.
@@ -163,11 +183,10 @@ func (api *API) fillTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 		if err != nil {
 			return nil, err
 		}
-		sealed, payloadHash, err := api.seal(ctx, args, nonce)
+		payloadHash, err := api.markerData(ctx, args, nonce)
 		if err != nil {
 			return nil, err
 		}
-		api.creations.add(sealed)
 		var filled json.RawMessage
 		err = api.geth.Call(ctx, &filled, "eth_fillTransaction", api.marker(args, (*hexutil.Uint64)(&nonce), payloadHash))
 		return filled, err

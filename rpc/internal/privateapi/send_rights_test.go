@@ -44,7 +44,7 @@ func TestDecisionOnPartiesNeedsTheRightSign(t *testing.T) {
 		x.decides = true
 		request := rpctest.Request(1, tc.method, tc.params)
 		_, text := rpctest.Post(t, url+tc.path+"?key=send-private", request)
-		if !strings.Contains(text, `lacks the right \"sign\"`) || len(x.sealed) > 0 || x.signed != nil {
+		if !strings.Contains(text, `lacks the right \"sign\"`) || len(x.delivered) > 0 || x.signed != nil {
 			t.Error(tc.method, text)
 		}
 		if _, text := rpctest.Post(t, url+tc.path+"?key=send-sign-private", request); !strings.Contains(text, `"result"`) {

@@ -78,11 +78,11 @@ func (api *API) sendRawPrivate(req *jsonrpc.Request) (methods.Handler, error) {
 			err = api.checkFilled(ctx, args)
 		} else {
 			err = api.prepareStored(ctx, args)
-			draft.Deliver = func(ctx context.Context, _ uint64) ([]byte, error) {
-				if err := api.SealStored(ctx, tx, &args.Transaction, args.from, args.to); err != nil {
-					return nil, notSent(err)
+			draft.Deliver = func(ctx context.Context) error {
+				if err := api.DeliverStored(ctx, tx, &args.Transaction, args.from, args.to); err != nil {
+					return notSent(err)
 				}
-				return nil, nil
+				return nil
 			}
 		}
 		if err != nil {
@@ -112,12 +112,8 @@ func (api *API) distribute(req *jsonrpc.Request) (methods.Handler, error) {
 		if err := api.prepareStored(ctx, args); err != nil {
 			return nil, err
 		}
-		sealed, payloadHash, err := api.seal(ctx, args, args.Nonce)
-		if err != nil {
-			return nil, err
-		}
-		api.creations.add(sealed)
-		return hexutil.Bytes(payloadHash), nil
+		data, err := api.markerData(ctx, args, args.Nonce)
+		return hexutil.Bytes(data), err
 	}, nil
 }
 
@@ -251,7 +247,7 @@ func (api *API) signTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 }
 
 // refill returns the hash of the payload to sign for a filled transaction. GoQuorum's payloads hold only the data, so its
-// clients may change the other fields before they sign. The data is sealed again in that case.
+// clients may change the other fields before they sign. The data is delivered again in that case.
 func (api *API) refill(ctx context.Context, args *txArgs, filled *private.Transaction) ([]byte, error) {
 	if err := api.resolveNames(ctx, args.parties); err != nil {
 		return nil, err
@@ -275,9 +271,5 @@ func (api *API) refill(ctx context.Context, args *txArgs, filled *private.Transa
 	if err := api.prepare(ctx, args); err != nil {
 		return nil, err
 	}
-	sealed, payloadHash, err := api.seal(ctx, args, nonce)
-	if err == nil {
-		api.creations.add(sealed)
-	}
-	return payloadHash, err
+	return api.markerData(ctx, args, nonce)
 }

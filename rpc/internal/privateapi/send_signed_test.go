@@ -87,11 +87,11 @@ func TestFilledTransactionsAreSignedAndSent(t *testing.T) {
 	}
 }
 
-func TestSigningSealsAgainForOtherRecipients(t *testing.T) {
+func TestSigningDeliversAgainForOtherRecipients(t *testing.T) {
 	_, x, port := servingPrivate(t)
 	rpctest.Call(t, port, "eth_fillTransaction", transaction(privately))
 	rpctest.Call(t, port, "eth_signTransaction", fmt.Sprintf(`[{"from":"%v","input":"%v","privateFor":["node2"]}]`, alice, hexutil.Bytes(payloadHash(5))))
-	if len(x.sealed) != 2 || !slices.Equal(x.sealed[1].Parties, keys[1:2]) || !slices.Equal(x.sealed[1].Data, x.sealed[0].Data) {
-		t.Error(x.sealed)
+	if len(x.delivered) != 2 || !slices.Equal(x.delivered[1].Parties, keys[1:2]) || !slices.Equal(x.delivered[1].Data, x.delivered[0].Data) {
+		t.Error(x.delivered)
 	}
 }

@@ -22,10 +22,10 @@ func TestPrivateTransactionsAreSealedAndMarked(t *testing.T) {
 	if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(privately+`,"privacyFlag":3`)); response != fmt.Sprintf(`"result":"%v"`, markerTx) {
 		t.Fatal(response)
 	}
-	sealed := x.sealed[0]
-	if hex.EncodeToString(sealed.Data) != "60"+secret || sealed.Nonce != 5 || sealed.Gas != 0x50000 || sealed.From != alice ||
-		!slices.Equal(sealed.Parties, keys[1:]) {
-		t.Error(sealed)
+	delivered := x.delivered[0]
+	if hex.EncodeToString(delivered.Data) != "60"+secret || delivered.Nonce != 5 || delivered.Gas != 0x50000 || delivered.From != alice ||
+		!slices.Equal(delivered.Parties, keys[1:]) {
+		t.Error(delivered)
 	}
 	marker := fmt.Sprintf(`["%s","0x000000000000000000000000000000000000007a","%v","0x9c40","0x5"]`, lower(alice), hexutil.Bytes(payloadHash(5)))
 	if got := fake.ParamsOf("eth_signTransaction"); len(got) != 1 || gjson.Get(got[0], "0.[from,to,input,gas,nonce]").Raw != marker {
@@ -33,8 +33,8 @@ func TestPrivateTransactionsAreSealedAndMarked(t *testing.T) {
 	}
 
 	rpctest.Call(t, port, "eth_fillTransaction", transaction(privately+`,"nonce":"0x8"`))
-	if got := fake.ParamsOf("eth_fillTransaction"); len(got) != 2 || !strings.Contains(got[1], `"nonce":"0x8"`) || x.sealed[1].Nonce != 8 {
-		t.Error(got, x.sealed)
+	if got := fake.ParamsOf("eth_fillTransaction"); len(got) != 2 || !strings.Contains(got[1], `"nonce":"0x8"`) || x.delivered[1].Nonce != 8 {
+		t.Error(got, x.delivered)
 	}
 }
 
@@ -166,7 +166,7 @@ func TestPayloadIsSealedAgainIfItsNonceIsTaken(t *testing.T) {
 		}
 		return others(method, params)
 	}
-	if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(privately)); !strings.Contains(response, "result") || x.sealed[1].Nonce != 6 {
-		t.Error(response, x.sealed)
+	if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(privately)); !strings.Contains(response, "result") || x.delivered[1].Nonce != 6 {
+		t.Error(response, x.delivered)
 	}
 }

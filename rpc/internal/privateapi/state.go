@@ -12,13 +12,14 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 // slotFormat matches the slots that geth accepts. Clients write them with and without leading zeros.
 var slotFormat = regexp.MustCompile(`^(0[xX])?[0-9a-fA-F]{0,64}$`)
 
-// A stateFunc reads from a private contract as it was after a block.
-type stateFunc func(contract common.Address, block uint64) (any, error)
+// A stateFunc reads from a private contract as it was after the view's block.
+type stateFunc func(view *private.View, contract common.Address) (any, error)
 
 // readState returns the route of a method whose parameters are an address and a block.
 func (api *API) readState(read stateFunc) methods.Route {
@@ -34,11 +35,11 @@ func (api *API) readState(read stateFunc) methods.Route {
 
 func (api *API) routeState(address common.Address, block *rpc.BlockNumberOrHash, read stateFunc) methods.Handler {
 	return api.routeContract(address, func(ctx context.Context) (any, error) {
-		number, err := api.executedBlock(ctx, block)
+		view, err := api.enter(ctx, block, private.Scope{Addresses: []common.Address{address}, ReadsState: true})
 		if err != nil {
-			return nil, err
+			return nil, passPublic(err)
 		}
-		return read(address, number)
+		return read(view, address)
 	})
 }
 
@@ -48,19 +49,19 @@ func (api *API) transactionCount(req *jsonrpc.Request) (methods.Handler, error) 
 	if !api.isPrivate(common.HexToAddress(req.FirstParam().Str)) {
 		return nil, nil
 	}
-	return api.readState(func(contract common.Address, block uint64) (any, error) {
-		nonce, err := api.Nonce(contract, block)
+	return api.readState(func(view *private.View, contract common.Address) (any, error) {
+		nonce, err := view.Nonce(contract, view.Block)
 		return hexutil.Uint64(nonce), err
 	})(req)
 }
 
-func (api *API) code(contract common.Address, block uint64) (any, error) {
-	code, err := api.Code(contract, block)
+func code(view *private.View, contract common.Address) (any, error) {
+	code, err := view.Code(contract, view.Block)
 	return hexutil.Bytes(code), err
 }
 
-func (api *API) storageRoot(contract common.Address, block uint64) (any, error) {
-	return api.StorageRoot(contract, block)
+func storageRoot(view *private.View, contract common.Address) (any, error) {
+	return view.StorageRoot(contract, view.Block)
 }
 
 // publicStorageRoot answers eth_storageRoot for an address that is no private contract.
@@ -90,8 +91,8 @@ func (api *API) storageAt(req *jsonrpc.Request) (methods.Handler, error) {
 		!slotFormat.MatchString(slot) {
 		return nil, nil // geth says what is wrong with it
 	}
-	return api.routeState(address, block, func(contract common.Address, number uint64) (any, error) {
-		return api.Storage(contract, common.HexToHash(slot), number)
+	return api.routeState(address, block, func(view *private.View, contract common.Address) (any, error) {
+		return view.Storage(contract, common.HexToHash(slot), view.Block)
 	}), nil
 }
 
@@ -102,14 +103,15 @@ func (api *API) privacyMetadata(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, err
 	}
 	return func(ctx context.Context) (any, error) {
-		if isPrivate, err := api.isPrivateNow(ctx, address); !isPrivate {
-			return nil, err
+		view, err := api.enter(ctx, nil, addresses(address))
+		if err != nil {
+			return nil, unlessPublic(view, err)
 		}
 		metadata := map[string]any{"privacyFlag": flagStateValidation}
-		if mandatory := api.Mandatory(address); len(mandatory) > 0 {
+		if mandatory := view.Mandatory(address); len(mandatory) > 0 {
 			metadata = map[string]any{"privacyFlag": flagMandatoryRecipients, "mandatoryFor": mandatory}
 		}
-		created, err := api.Creation(address)
+		created, err := view.Creation(address)
 		if created == nil || err != nil {
 			return metadata, err
 		}

@@ -81,9 +81,13 @@ func (api *API) streamLogs(ctx context.Context, cursor *logCursor, heads *geth.S
 			if !ok {
 				return ctx.Err()
 			}
-			// A block is undone, and runs again, when a payload arrives late. Its public logs do not change.
+			// A block is undone, and runs again, when a payload without a tag arrives late. Only logs that are not final change.
 			if block.Number <= highest && block.Number < cursor.nextPrivate && cursor.covers(block.Number) {
-				for _, log := range block.LogsFor(cursor.chainID) {
+				chain, err := viewedChain(context.WithValue(ctx, urlKey{}, cursor.url))
+				if err != nil {
+					return err
+				}
+				for _, log := range block.LogsOn(chain, cursor.query.Addresses) {
 					if private.Matches(log, cursor.query.Addresses, cursor.query.Topics) {
 						notify(log)
 					}

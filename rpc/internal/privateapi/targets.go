@@ -35,7 +35,7 @@ type creation struct {
 	parties      []string
 }
 
-// add remembers the contract that a sealed transaction creates, if any.
+// add remembers the contract that a transaction creates, if any.
 func (c creations) add(t *private.Transaction) {
 	if t.To != nil {
 		return
@@ -57,7 +57,11 @@ func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
 		return nil
 	}
 	to := *args.To
-	if isPrivate, err := api.isPrivateNow(ctx, to); isPrivate || err != nil {
+	if api.isPrivate(to) { // the sender passes the gate
+		return nil
+	}
+	view, err := api.enter(ctx, nil, lists)
+	if err != nil || api.isPrivate(to) {
 		return err
 	}
 	if isPublic, err := api.isPublicContract(ctx, to); err != nil {
@@ -69,22 +73,25 @@ func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
 		return refuse("%v is a public contract, which a private transaction cannot change", to)
 	}
 	pending, isPending := api.creations.Get(to)
-	if !isPending && (to == args.From || api.isAccount(ctx, to) || api.isKnownAccount(ctx, to)) {
+	if !isPending && (to == args.From || api.isAccount(ctx, to) || api.isKnownAccount(ctx, view, to)) {
 		args.Message = true
 		return nil
 	}
 	senders := []common.Address{pending.markerSender}
 	if !isPending {
-		// A pending call to a factory may create the contract. The node's account sends the markers of a private URL.
+		// A pending call to a factory may create the contract. The node sends the markers of a private URL.
 		own, _ := api.accounts(ctx)
 		senders = append(own, args.From)
+		if markers, ok := api.outbox.MarkerAccount(); ok {
+			senders = append(senders, markers)
+		}
 	}
 	for _, sender := range senders {
 		if err := api.waitUntilMined(ctx, sender); err != nil {
 			return err
 		}
 	}
-	if isPrivate, err := api.isPrivateNow(ctx, to); isPrivate || err != nil {
+	if _, err := api.enter(ctx, nil, addresses(to)); err != private.ErrPublic {
 		return err
 	}
 	if isPending {
@@ -120,15 +127,14 @@ func (api *API) isAccount(ctx context.Context, address common.Address) bool {
 }
 
 // isKnownAccount reports whether an address is a member's own account, or has signed a transaction for one of this node's groups.
-func (api *API) isKnownAccount(ctx context.Context, address common.Address) bool {
+func (api *API) isKnownAccount(ctx context.Context, view *private.View, address common.Address) bool {
 	members, _ := api.Members(ctx)
 	if slices.ContainsFunc(members, func(m tm.Member) bool { return m.Account != nil && *m.Account == address }) {
 		return true
 	}
-	block := api.Block()
-	groups, _ := api.Groups(ctx, block)
+	groups, _ := api.Groups(ctx, view.Block)
 	return slices.ContainsFunc(groups, func(g *private.Group) bool {
-		next, err := api.GroupNonce(g.Parties, address, block)
+		next, err := view.GroupNonce(g.Parties, address, view.Block)
 		return err == nil && next > g.FirstNonce
 	})
 }
@@ -136,7 +142,7 @@ func (api *API) isKnownAccount(ctx context.Context, address common.Address) bool
 // routePublic is the route for a public transaction to an address. Most need no handler.
 func (api *API) routePublic(to *common.Address, data []byte) (methods.Handler, error) {
 	// The executor is behind for a moment after each block. A handler would then take each transaction out of its batch.
-	if to == nil || (len(data) == 0 || isReserved(*to) || api.public.Contains(*to) || api.IsCurrent() && api.CheckComplete(nil) == nil) &&
+	if to == nil || (len(data) == 0 || isReserved(*to) || api.public.Contains(*to) || api.KnowsAllContracts()) &&
 		!api.isPrivate(*to) && !api.creations.Contains(*to) {
 		return nil, nil
 	}
@@ -154,14 +160,10 @@ func (api *API) checkPublicTarget(ctx context.Context, to *common.Address, data 
 	if to == nil {
 		return nil
 	}
-	if len(data) > 0 && !api.IsCurrent() && !api.isSurelyPublic(ctx, *to) {
-		if isPrivate, err := api.isPrivateNow(ctx, *to); !isPrivate && err != nil {
+	if len(data) > 0 && !api.isPrivate(*to) {
+		err := unlessPublic(api.enter(ctx, nil, private.Scope{Addresses: []common.Address{*to}, Publishes: true}))
+		if err != nil && !api.isPrivate(*to) {
 			return notSent(fmt.Errorf("this node cannot tell yet whether %v is a private contract: %w", to, err))
-		}
-	}
-	if len(data) > 0 {
-		if err := api.checkNotMissed(ctx, *to); err != nil {
-			return notSent(err)
 		}
 	}
 	keys, isPrivate := api.Contract(*to)

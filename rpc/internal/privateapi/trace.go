@@ -37,14 +37,14 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 		if public == nil || err != nil {
 			return nil, methods.ErrPass
 		}
-		receipt, _, err := api.privateResult(ctx, public)
+		receipt, view, err := api.privateResult(ctx, public)
 		if err != nil {
 			return nil, err
-		} else if receipt == nil {
+		} else if receipt == nil || view == nil {
 			return nil, methods.ErrPass
 		}
 		return api.trace(ctx, &config, placeOf(receipt, hash), func(ctx context.Context, hooks *tracing.Hooks) error {
-			return api.Trace(ctx, receipt.Block, map[common.Hash]*tracing.Hooks{receipt.Transaction: hooks})
+			return view.Trace(ctx, receipt.Block, map[common.Hash]*tracing.Hooks{receipt.Transaction: hooks})
 		})
 	}, nil
 }
@@ -105,7 +105,7 @@ func (u *privateURL) traceCalls(ctx context.Context, block uint64, calls []group
 	}
 	running, cancel := context.WithTimeout(ctx, timeout*time.Duration(len(calls))) // geth's limit is for each transaction
 	defer cancel()
-	if err := u.api.Trace(running, block, hooks); err != nil {
+	if err := calls[0].view.Trace(running, block, hooks); err != nil {
 		return fmt.Errorf("tracing failed: %w", err)
 	}
 	for i, call := range calls {
@@ -157,12 +157,12 @@ func (api *API) callTrace(ctx context.Context, req *jsonrpc.Request, args *txArg
 	if err := req.DecodeParams(new(json.RawMessage), new(json.RawMessage), &config); err != nil {
 		return nil, err
 	}
-	call, number, err := api.callAt(ctx, args, block)
+	call, view, err := api.callAt(ctx, args, block)
 	if err != nil {
 		return nil, err
 	}
 	return api.trace(ctx, &config, new(tracers.Context), func(ctx context.Context, hooks *tracing.Hooks) error {
-		_, err := api.TraceCall(ctx, call, number, hooks)
+		_, err := view.TraceCall(ctx, call, view.Block, hooks)
 		return err
 	})
 }

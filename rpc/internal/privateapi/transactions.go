@@ -31,26 +31,50 @@ func (api *API) chainHash(alias common.Hash) (common.Hash, bool) {
 	return api.aliases.Get(alias) // it has not run yet
 }
 
-// awaitAliases returns an error if a hash may be an alias that the node does not know yet.
+// awaitAliases returns an error if a hash may be an alias that the node does not know yet. The plain URL does not wait for groups
+// that are held, as clients also ask there for public transactions that have not arrived.
 func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
-	if !api.IsSyncing() {
+	if _, isKnown := api.chainHash(hash); isKnown || api.KnowsAllContracts() {
+		return nil
+	}
+	enter := func(patience time.Duration) (err error) {
+		if u := urlOf(ctx); u != nil {
+			_, err = u.enter(ctx, api.Block(), patience)
+		} else {
+			_, err = api.gate.Enter(ctx, api.Block(), lists, patience)
+		}
+		return err
+	}
+	if private.ReasonOf(enter(0)) == "" {
 		return nil
 	}
 	var pending *struct{}
 	if err := api.geth.Call(ctx, &pending, "eth_getTransactionByHash", hash); err != nil || pending != nil {
 		return err
 	}
-	return api.checkSynced(ctx)
+	return enter(executionTimeout)
 }
 
-// payloadWith returns the payload with a hash, or nil if this node is no party.
-func (api *API) payloadWith(ctx context.Context, hash []byte) (*private.Transaction, error) {
-	notSynced := api.checkSynced(ctx)
-	payload, err := api.Payload(ctx, hash)
-	if payload == nil && err == nil {
-		err = notSynced
+// payloadWith returns the payload with a hash. It returns nil only if the gate confirms that it is not missing.
+func (api *API) payloadWith(ctx context.Context, hash []byte, enter func() error) (*private.Transaction, error) {
+	if payload, err := api.Payload(ctx, hash); payload != nil || err != nil {
+		return payload, err
 	}
-	return payload, err
+	if err := enter(); err != nil {
+		return nil, err
+	}
+	return api.Payload(ctx, hash) // it may have arrived meanwhile
+}
+
+// enterFor passes the gate for a transaction as geth describes it. A private URL asks only about its own group.
+func (api *API) enterFor(ctx context.Context, tx json.RawMessage) (err error) {
+	hash, block := common.HexToHash(gjson.GetBytes(tx, "hash").Str), blockOf(tx)
+	if u := urlOf(ctx); u != nil {
+		_, err = u.enter(ctx, block, executionTimeout)
+	} else {
+		_, err = api.gate.Enter(ctx, block, private.Scope{Transaction: &hash}, executionTimeout)
+	}
+	return err
 }
 
 // lookUp calls a method of geth's with the chain's hash for a hash or an alias. The result is nil if geth has none.
@@ -80,7 +104,7 @@ func (api *API) payloadOf(ctx context.Context, tx json.RawMessage) (*private.Tra
 	if json.Unmarshal(tx, &marker) != nil || !isMarker(marker.To) || len(marker.Input) != payloadHashLength {
 		return nil, nil
 	}
-	payload, err := api.payloadWith(ctx, marker.Input)
+	payload, err := api.payloadWith(ctx, marker.Input, func() error { return api.enterFor(ctx, tx) })
 	if payload != nil && payload.Raw {
 		return nil, err
 	}
@@ -93,7 +117,7 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 	if gjson.GetBytes(response, "result").Raw != "null" || req.DecodeParams(&alias) != nil {
 		return response
 	}
-	if err := api.checkSynced(ctx); err != nil {
+	if err := api.awaitAliases(ctx, alias); err != nil {
 		return req.Response(nil, err)
 	}
 	hash, isAlias := api.chainHash(alias)
@@ -181,12 +205,15 @@ func (api *API) privateTransaction(req *jsonrpc.Request) (methods.Handler, error
 			return withFields(public, changes), nil
 		}
 		// A transaction with v 37 or 38 is its own marker.
-		if len(common.FromHex(gjson.GetBytes(public, "input").Str)) == payloadHashLength {
-			if err := api.checkSynced(ctx); err != nil {
-				return nil, err
-			}
+		if len(common.FromHex(gjson.GetBytes(public, "input").Str)) != payloadHashLength {
+			return nil, nil
 		}
-		receipt, err := api.Receipt(common.HexToHash(gjson.GetBytes(public, "hash").Str))
+		hash = common.HexToHash(gjson.GetBytes(public, "hash").Str)
+		view, err := api.gate.Enter(ctx, blockOf(public), private.Scope{Transaction: &hash}, executionTimeout)
+		if err != nil {
+			return nil, err
+		}
+		receipt, err := view.Receipt(hash, view.Block)
 		if receipt == nil || err != nil || isMarker(receipt.To) {
 			return nil, err
 		}
@@ -205,7 +232,7 @@ func (api *API) quorumPayload(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the hash of a payload has 64 bytes: it is the input of the transaction")
 	}
 	return func(ctx context.Context) (any, error) {
-		payload, err := api.payloadWith(ctx, hash)
+		payload, err := api.payloadWith(ctx, hash, func() error { return unlessPublic(api.enter(ctx, nil, private.Scope{AllGroups: true})) })
 		if payload == nil {
 			return hexutil.Bytes{}, err
 		}

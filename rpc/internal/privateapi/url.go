@@ -3,6 +3,7 @@ package privateapi
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"math/big"
 	"regexp"
 	"strconv"
@@ -37,6 +38,9 @@ func TableAt(path string, root *methods.Table, api *API) *methods.Table {
 	if path == "/" {
 		return root
 	}
+	if path == publicPath || path == publicPath+"/" {
+		return api.publicTable(root)
+	}
 	list, isPrivate := strings.CutPrefix(path+"/", "/private/")
 	if !isPrivate {
 		return nil
@@ -57,6 +61,36 @@ func TableAt(path string, root *methods.Table, api *API) *methods.Table {
 		api.tables.Add(path, table)
 	}
 	return table
+}
+
+// publicPath is the path of the URL for readers of the public chain alone. At the plain URL, a query without addresses has to
+// wait for every group.
+const publicPath = "/public"
+
+func (api *API) publicTable(root *methods.Table) *methods.Table {
+	if api == nil {
+		return root
+	}
+	table, isCached := api.tables.Get(publicPath)
+	if !isCached {
+		table = root.WithoutPrivate()
+		table.Check = func(req *jsonrpc.Request) error { // it would not notice a call to a private contract, and publish its data
+			if mayPublish.MatchString(req.Method) {
+				return refuse("the URL %s only reads: send transactions to the node's plain URL", publicPath)
+			}
+			return nil
+		}
+		api.tables.Add(publicPath, table)
+	}
+	return table
+}
+
+// advisePublic tells a reader of whole blocks at the plain URL how it can go on while a group is held.
+func advisePublic(ctx context.Context, err error) error {
+	if urlOf(ctx) != nil || private.ReasonOf(err) != private.ReasonHeld {
+		return err
+	}
+	return fmt.Errorf("%w. The URL %s has the public chain alone, and waits for no group", err, publicPath)
 }
 
 // parseURL reads the part of a path after /private/.

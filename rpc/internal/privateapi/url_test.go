@@ -58,7 +58,7 @@ func TestPrivateURLPublishesNothing(t *testing.T) {
 			t.Errorf("geth got %s %s", req.Method, req.Params)
 		}
 	}
-	if len(x.sealed) == 0 {
+	if len(x.delivered) == 0 {
 		t.Error("nothing was sent privately")
 	}
 }
@@ -95,7 +95,7 @@ func TestSignedTransactionsAreRelayedInTheOrderOfTheirNonces(t *testing.T) {
 	}
 	wg.Wait()
 	for i := range 4 {
-		if tx, _ := signedIn(&x.sealed[i]); tx.Nonce() != firstNonce+uint64(i) || x.sealed[i].From != alice {
+		if tx, _ := signedIn(&x.delivered[i]); tx.Nonce() != firstNonce+uint64(i) || x.delivered[i].From != alice {
 			t.Errorf("transaction %d has nonce %d", i, tx.Nonce())
 		}
 	}
@@ -124,10 +124,10 @@ func TestGroupURLFollowsItsPartiesAndListedURLDoesNot(t *testing.T) {
 	call(groupPath, "eth_sendTransaction", transaction(""))
 	call(groupPath, "eth_sendRawTransaction", rawCreation(groupChainID, firstNonce))
 	var got [][]string
-	for _, sealed := range x.sealed {
-		got = append(got, sealed.Parties)
+	for _, delivered := range x.delivered {
+		got = append(got, delivered.Parties)
 	}
-	if want := [][]string{keys[1:2], keys, keys}; !reflect.DeepEqual(got, want) || x.sealed[1].ChainID != groupChainID {
+	if want := [][]string{keys[1:2], keys, keys}; !reflect.DeepEqual(got, want) || x.delivered[1].ChainID != groupChainID {
 		t.Errorf("sent to %v, want %v", got, want)
 	}
 }

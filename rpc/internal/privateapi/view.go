@@ -18,7 +18,7 @@ import (
 )
 
 // Each URL shows one consistent chain, because indexers compare blocks, receipts and logs. A private URL shows its group's
-// transactions in the place of their markers. All other private transactions are markers, and their logs name the markers.
+// transactions in the place of their markers. All other private transactions are markers; private.GroupChain says which logs it lists.
 
 type urlKey struct{}
 
@@ -28,25 +28,26 @@ func urlOf(ctx context.Context) *privateURL {
 	return u
 }
 
-// viewedChainID returns the chain id of the group whose URL a request was sent to, or 0 for the plain URL.
-func viewedChainID(ctx context.Context) (uint64, error) {
+// viewedChain returns the chain of the URL that a request was sent to.
+func viewedChain(ctx context.Context) (private.GroupChain, error) {
 	u := urlOf(ctx)
 	if u == nil {
-		return 0, nil
-	} else if u.listed == nil {
-		return u.groupID, nil
+		return private.GroupChain{}, nil
 	}
 	g, err := u.knownGroup(ctx)
-	if err != nil {
-		return 0, err
+	if err == nil {
+		return u.api.ChainOf(g)
+	} else if u.listed == nil { // a party that has left can still read the past
+		err = nil
 	}
-	return g.ChainID.Uint64(), nil
+	return private.GroupChain{ID: u.groupID}, err
 }
 
 // registerView adds the methods that show the group's chain.
 func (u *privateURL) registerView(table *methods.Table) {
 	table.Context = func(ctx context.Context) context.Context { return context.WithValue(ctx, urlKey{}, u) }
 	for name, method := range map[string]methods.Method{
+		"eth_getLogs":           {Route: u.getLogs},
 		"eth_blockNumber":       {Route: u.blockNumber},
 		"eth_getBlockByNumber":  {Route: u.pinHead},
 		"eth_getHeaderByNumber": {Route: u.pinHead},
@@ -77,7 +78,7 @@ func (u *privateURL) knownGroup(ctx context.Context) (*private.Group, error) {
 type groupCall struct {
 	*private.Receipt
 	signed *types.Transaction // may be nil
-	group  *private.Group
+	view   groupView
 }
 
 // hash returns the hash under which the group's chain lists the transaction.
@@ -88,23 +89,21 @@ func (c groupCall) hash() common.Hash {
 	return c.Transaction
 }
 
-// callsIn returns all private logs of a block, and the transactions that may be the group's. It fails unless the node has all
+// callsIn returns the private logs that the URL lists for a block, and the transactions that may be the group's. It fails unless the node has all
 // the group's events of that block.
 func (u *privateURL) callsIn(ctx context.Context, block uint64) (logs []*types.Log, calls []groupCall, err error) {
-	if err := u.waitForEvents(ctx, block); err != nil {
-		return nil, nil, err
-	}
-	results, err := u.api.Results(block)
-	if err != nil || len(results.Receipts) == 0 {
-		return results.Logs, nil, err
-	}
-	g, err := u.knownGroup(ctx)
+	view, err := u.enter(ctx, block, executionTimeout)
 	if err != nil {
 		return nil, nil, err
 	}
+	results, err := view.Results(block)
+	if err != nil {
+		return nil, nil, err
+	}
+	results = results.On(view.chain)
 	for _, receipt := range results.Receipts {
-		if signed := receipt.SignedFor(g.ChainID.Uint64()); signed != nil || len(receipt.Signed) == 0 {
-			calls = append(calls, groupCall{receipt, signed, g})
+		if signed := receipt.SignedFor(view.chain.ID); signed != nil || len(receipt.Signed) == 0 {
+			calls = append(calls, groupCall{receipt, signed, view})
 		}
 	}
 	return results.Logs, calls, nil
@@ -115,8 +114,8 @@ func (u *privateURL) describe(ctx context.Context, call groupCall, marker json.R
 	if call.signed != nil {
 		// Indexers store nonces in 32 bits, so blocks count from the group's first nonce.
 		nonce := call.signed.Nonce()
-		if nonce >= call.group.FirstNonce {
-			nonce -= call.group.FirstNonce
+		if nonce >= call.view.group.FirstNonce {
+			nonce -= call.view.group.FirstNonce
 		}
 		return describeSigned(call.signed, call.From, nonce, marker), true, nil
 	}
@@ -141,7 +140,7 @@ func (u *privateURL) ownPayload(ctx context.Context, marker json.RawMessage) (*p
 	if err != nil {
 		return nil, err
 	}
-	if chainID, err := viewedChainID(ctx); err != nil || g.ChainID.Uint64() != chainID {
+	if chain, err := viewedChain(ctx); err != nil || g.ChainID.Uint64() != chain.ID {
 		return nil, err
 	}
 	return payload, nil

@@ -14,6 +14,7 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 // usualExecutionTime is how long a request for a new block waits for the executor before it looks through the block's
@@ -63,23 +64,26 @@ func (api *API) showBlock(ctx context.Context, block gjson.Result) (any, error) 
 	if block.Get("gasUsed").Str == "0x0" {
 		return nil, nil
 	}
-	isNext := number == api.Block()+1 && !api.IsSyncing()
-	if isNext {
-		soon, cancel := context.WithTimeout(ctx, usualExecutionTime)
-		api.Wait(soon, number)
-		cancel()
+	// Public blocks must not depend on the executor, so only its next block is worth waiting for.
+	isNext := number == api.Block()+1
+	enter := func(patience time.Duration) (*private.View, error) {
+		if isNext {
+			api.gate.Enter(ctx, number, lists, patience)
+		}
+		return api.gate.Enter(ctx, number, private.Scope{WholeBlock: true}, 0)
 	}
-	// Public blocks must not depend on the executor.
-	if number > api.Block() || api.IsSyncing() {
+	view, err := enter(usualExecutionTime)
+	if err != nil {
 		if may, err := api.mayHavePrivate(ctx, number); !may || err != nil {
 			return nil, err
 		}
-		if isNext {
-			api.waitFor(ctx, number)
-		}
+		view, err = enter(executionTimeout)
 	}
-	results, err := api.Results(number)
-	if err != nil || api.IsSyncing() {
+	var results private.Block
+	if err == nil {
+		results, err = view.Results(number)
+	}
+	if err != nil {
 		return withBloom(block, anyLog, fields{}), nil // the block's private logs are not known yet
 	} else if len(results.Logs) == 0 {
 		return nil, nil

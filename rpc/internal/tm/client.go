@@ -5,6 +5,7 @@ package tm
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"crypto/sha3"
 	"encoding/base64"
 	"encoding/json"
@@ -21,6 +22,7 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"golang.org/x/crypto/nacl/secretbox"
 
 	"quorumkit.invalid/rpc/internal/combine"
 )
@@ -52,6 +54,7 @@ type outgoing struct {
 	payload []byte
 	from    string
 	to      []string
+	tagged  bool
 }
 
 // NewClient returns a client that declares this payload version to the other members. It connects on first use.
@@ -65,20 +68,21 @@ func NewClient(socket string, version int) *Client {
 	return m
 }
 
-// Sealed is a decrypted payload from the transaction manager.
-type Sealed struct {
+// Payload is a decrypted payload from the transaction manager.
+type Payload struct {
 	Payload []byte   `json:"payload"`
 	Sender  string   `json:"sender"`
 	Parties []string `json:"parties"` // of a signed transaction, whose payload is bare data
+	Proven  bool     `json:"proven"`  // the payload has version 4 or later, and every party in Parties would accept it from this node
 	Terms   []byte   `json:"terms"`   // of a signed transaction; see SendSigned
 }
 
 // Payloads returns the payloads with these names, in order. An element is nil if this node is not a party, or if the payload has
 // not arrived.
-func (m *Client) Payloads(ctx context.Context, names [][]byte) ([]*Sealed, error) {
-	all := make([]*Sealed, 0, len(names))
+func (m *Client) Payloads(ctx context.Context, names [][]byte) ([]*Payload, error) {
+	all := make([]*Payload, 0, len(names))
 	for len(all) < len(names) {
-		var answer struct{ Payloads []*Sealed }
+		var answer struct{ Payloads []*Payload }
 		request := map[string]any{"keys": names[len(all):min(len(all)+maxNamesPerRequest, len(names))]}
 		if err := m.ask(ctx, http.MethodPost, "/receivemany", request, &answer); err != nil {
 			return nil, err
@@ -92,12 +96,13 @@ func (m *Client) Payloads(ctx context.Context, names [][]byte) ([]*Sealed, error
 }
 
 // Send gives a payload to the parties, and returns its hash. Only payloads for the same parties share a request, so a party that
-// is away delays no others.
-func (m *Client) Send(ctx context.Context, payload []byte, from string, to []string) ([]byte, error) {
+// is away delays no others. With a tag in its marker, the parties notice if they lack the payload, so the transaction manager
+// waits only for the configured number of copies.
+func (m *Client) Send(ctx context.Context, payload []byte, from string, to []string, tagged bool) ([]byte, error) {
 	if len(payload) <= maxBatchablePayload {
-		return m.sends.Do(ctx, from+" "+strings.Join(to, " "), outgoing{payload, from, to})
+		return m.sends.Do(ctx, fmt.Sprint(tagged, from, to), outgoing{payload, from, to, tagged})
 	}
-	hashes, err := m.sendAll(ctx, []outgoing{{payload, from, to}})
+	hashes, err := m.sendAll(ctx, []outgoing{{payload, from, to, tagged}})
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +116,7 @@ func (m *Client) sendAll(ctx context.Context, all []outgoing) ([][]byte, error) 
 		payloads[i] = all[i].payload
 	}
 	var answer struct{ Keys [][]byte }
-	request := map[string]any{"payloads": payloads, "from": all[0].from, "to": all[0].to}
+	request := map[string]any{"payloads": payloads, "from": all[0].from, "to": all[0].to, "tagged": all[0].tagged}
 	err := m.ask(ctx, http.MethodPost, "/sendmany", request, &answer)
 	isWrong := func(hash []byte) bool { return len(hash) != HashBytes }
 	if err == nil && (len(answer.Keys) != len(all) || slices.ContainsFunc(answer.Keys, isWrong)) {
@@ -122,9 +127,30 @@ func (m *Client) sendAll(ctx context.Context, all []outgoing) ([][]byte, error) 
 
 // SendSigned gives a stored payload to the parties of a public transaction whose data is the payload's hash. The terms reach
 // the parties unchanged; they must be nil if a party runs only payload version 1. The first complete list of parties is final.
-func (m *Client) SendSigned(ctx context.Context, hash []byte, transaction common.Hash, to []string, terms []byte) error {
-	request := map[string]any{"hash": hash, "transaction": transaction[:], "to": to, "terms": terms}
-	return m.ask(ctx, http.MethodPost, "/sendsignedtx", request, nil)
+func (m *Client) SendSigned(
+	ctx context.Context, hash []byte, transaction common.Hash, to []string, terms []byte, tagged bool,
+) (origin StoredOrigin, err error) {
+	request := map[string]any{"hash": hash, "transaction": transaction[:], "to": to, "terms": terms, "tagged": tagged}
+	err = m.ask(ctx, http.MethodPost, "/sendsignedtx", request, &origin)
+	return origin, err
+}
+
+// StoredOrigin has the values from which the hash of stored data follows. SendSigned returns them for a tagged transaction.
+type StoredOrigin struct {
+	Secret    []byte
+	SenderKey string
+}
+
+// StoredHash returns the hash that storeraw has given to some data, or nil for a malformed secret. It repeats the encryption of
+// tm/enclave.py, so that every party can check what a user has signed.
+func StoredHash(data, secret []byte, sender string) []byte {
+	if len(secret) != 32 {
+		return nil
+	}
+	key, _ := base64.StdEncoding.DecodeString(sender)
+	nonce := sha256.Sum256(slices.Concat([]byte("quorumkit tm sender v1"), key, secret))
+	hash := sha3.Sum512(secretbox.Seal(nil, data, (*[24]byte)(nonce[:]), (*[32]byte)(secret)))
+	return hash[:]
 }
 
 // SendLabelled gives a payload to parties that find it by its sender and label. More than one party needs payload version 2.
@@ -196,9 +222,10 @@ func (m *Client) postDigests(ctx context.Context, request map[string]any) (numbe
 	return numbers, err
 }
 
-// Compare makes the transaction manager compare its payloads with those of these members.
-func (m *Client) Compare(ctx context.Context, parties []string) error {
-	return m.ask(ctx, http.MethodPost, "/compare", map[string]any{"parties": parties}, nil)
+// Compare makes the transaction manager compare its payloads with those of these members, and ask them for the payloads whose
+// hashes have some prefixes.
+func (m *Client) Compare(ctx context.Context, parties []string, missing ...[]byte) error {
+	return m.ask(ctx, http.MethodPost, "/compare", map[string]any{"parties": parties, "missing": append([][]byte{}, missing...)}, nil)
 }
 
 // ReceivedDigests returns the digests from other parties after a cursor. It waits some seconds if there are none.

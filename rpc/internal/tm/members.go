@@ -35,6 +35,11 @@ type Member struct {
 	IsDenied bool            `json:"denied"`  // the node may be allowed again
 	Version  int             `json:"version"` // highest payload version that the node is known to run; 0 if it has never answered
 
+	IsPublic   bool    `json:"public"` // the node serves everybody, and so must be no party
+	IsAway     bool    `json:"away"`   // the last request to it has failed
+	Lacks      int     `json:"lacks"`  // payloads of this node that it has not confirmed
+	LacksSince float64 `json:"lacksSince"`
+
 	Comparison string `json:"comparison"` // progress of the comparison of payloads with this member
 	Problem    string `json:"problem"`    // why the comparison failed
 }
@@ -51,6 +56,7 @@ type Identity struct {
 	Members     []Member
 	Names       map[string]string `json:"-"` // of the present members, by key
 	Unreachable []string          // keys of the members that were asked for their versions, and did not answer
+	Copies      int               // that a tagged payload needs, its sender's included; 0 for all
 	Fetched     uint64            // cursor of /arrivals that includes all payloads from comparisons
 	Clock       uint64            // lower than the numbers of all digests that are sent later
 	expires     time.Time
@@ -125,13 +131,8 @@ func (m *Client) CommonVersion(ctx context.Context, parties []string, wanted int
 		if unknown < 0 {
 			return identity.lastVersion(parties, wanted), nil
 		}
-		if time.Now().After(deadline) {
-			return 0, fmt.Errorf("party %s does not answer: send again when its node is up", identity.Describe(outdated[unknown]))
-		}
-		select {
-		case <-time.After(versionPoll):
-		case <-ctx.Done():
-			return 0, ctx.Err()
+		if err := identity.pauseFor(ctx, outdated[unknown], deadline); err != nil {
+			return 0, err
 		}
 	}
 }
@@ -150,9 +151,53 @@ func (i *Identity) Member(key string) Member {
 func (i *Identity) IsMember(key string) bool { return i.Member(key).IsMember }
 
 // IsReplaced reports whether a key is no longer a member's, and its node is a member with another key.
-func (i *Identity) IsReplaced(key string) bool {
-	old := i.Member(key)
-	return !old.IsMember && old.Name != "" && slices.ContainsFunc(i.Members, func(m Member) bool { return m.IsMember && m.Name == old.Name })
+func (i *Identity) IsReplaced(key string) bool { return i.PresentKey(key) != key }
+
+// PresentKey returns the key that has replaced a former one. It returns any other key unchanged.
+func (i *Identity) PresentKey(key string) string {
+	if old := i.Member(key); !old.IsMember && old.Name != "" {
+		for _, m := range i.Members {
+			if m.IsMember && m.Name == old.Name {
+				return m.Key
+			}
+		}
+	}
+	return key
+}
+
+// Away returns those of these keys whose transaction managers have failed to answer the last request.
+func (i *Identity) Away(keys []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !i.Member(key).IsAway })
+}
+
+// AwaitPresent waits a moment for those of some parties that are away, and fails if one stays so.
+func (m *Client) AwaitPresent(ctx context.Context, parties []string) error {
+	away := m.LastIdentity().Away(parties)
+	for deadline := time.Now().Add(versionWait); len(away) > 0; {
+		identity, err := m.Refresh(ctx, away)
+		if err != nil {
+			return err
+		}
+		if away = identity.Silent(away); len(away) > 0 {
+			if err := identity.pauseFor(ctx, away[0], deadline); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// pauseFor waits before a party is asked again. It fails after the deadline.
+func (i *Identity) pauseFor(ctx context.Context, party string, deadline time.Time) error {
+	if time.Now().After(deadline) {
+		return fmt.Errorf("party %s does not answer: send again when its node is up", i.Describe(party))
+	}
+	select {
+	case <-time.After(versionPoll):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // Silent returns those of these keys that are in Unreachable.

@@ -125,3 +125,8 @@ func (m *Client) ErrorWithNames(err error) error {
 	}
 	return err
 }
+
+// ListNames formats keys for a message by their names alone, as in "node1 and node2". It does not block.
+func (m *Client) ListNames(keys []string) string {
+	return JoinWithAnd(slices.Sorted(slices.Values(m.Names(keys...))))
+}

@@ -1,6 +1,7 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"quorumkit.invalid/rpc/internal/tm"
@@ -20,17 +20,10 @@ type Sender struct {
 	*ledger
 	chain     *chain
 	manager   *tm.Client
-	agreement checker
-	changes   changeChecker
-	always    []string                         // see Settings
-	callers   *lru.Cache[common.Address, bool] // whether a contract's code can reach other contracts
-}
-
-// changeChecker is the part of Changes that decides which proposals and approvals this node sends.
-type changeChecker interface {
-	checkApproval(ctx context.Context, identity *tm.Identity, p *proposal) error
-	checkVersions(ctx context.Context, p *proposal) error
-	upgradeExtension(ctx context.Context, identity *tm.Identity, extension *proposal) (*proposal, error)
+	agreement *agreement
+	changes   *Changes
+	keeper    *Keeper
+	always    []string // see Settings
 }
 
 // draft is a transaction on its way to its parties.
@@ -40,28 +33,58 @@ type draft struct {
 	sender     string   // key of this node
 	recipients []string // keys that get the payload
 	isStored   bool     // the data is fixed, in a stored payload
+	key        *tagKey  // nil before version 4
 }
 
-// Seal gives the payload of a transaction to its parties' transaction managers and returns the payload's hash, which is the
-// marker's data. It sets the transaction's parties and version. from is the sender's key, or empty for one of the node's own.
-func (s *Sender) Seal(ctx context.Context, t *Transaction, from string, to []string) ([]byte, error) {
+// A MarkerFunc returns the data of a transaction's marker for a nonce. It can be called again with another nonce.
+type MarkerFunc func(ctx context.Context, nonce uint64) ([]byte, error)
+
+// Prepare checks a transaction, and sets its parties and version. from is the sender's key, or empty for one of the node's own.
+//
+// All waiting for other parties happens here if possible, as the account's later transactions wait for whoever holds a nonce.
+// Before version 4 the nonce is part of the payload, so the result delivers it.
+func (s *Sender) Prepare(ctx context.Context, t *Transaction, from string, to []string) (_ MarkerFunc, err error) {
+	defer func() { err = s.manager.ErrorWithNames(err) }()
 	d := &draft{Transaction: t}
 	if err := s.complete(ctx, d, from, to); err != nil {
-		return nil, s.manager.ErrorWithNames(err)
+		return nil, err
 	}
-	text, err := t.encode()
+	if d.key == nil {
+		return func(ctx context.Context, nonce uint64) ([]byte, error) {
+			t.Nonce = nonce
+			hash, err := s.send(ctx, d)
+			return hash, s.manager.ErrorWithNames(err)
+		}, s.manager.AwaitPresent(ctx, d.recipients)
+	}
+	hash, err := s.send(ctx, d)
+	return func(_ context.Context, nonce uint64) ([]byte, error) {
+		t.Nonce = nonce
+		return d.key.tagged(hash, markerInput(hash, t.From, nonce)), nil
+	}, err
+}
+
+// send gives the payload of a draft to its parties, and returns its hash.
+func (s *Sender) send(ctx context.Context, d *draft) ([]byte, error) {
+	text, err := d.encode()
 	if err != nil {
 		return nil, err
 	}
-	hash, err := s.manager.Send(ctx, text, d.sender, d.recipients)
-	return hash, s.manager.ErrorWithNames(err)
+	return s.manager.Send(ctx, text, d.sender, d.recipients, d.key != nil)
 }
 
-// SealStored is like Seal for a signed public transaction that serves as its own marker. Its data is the hash of a payload
+// spared returns the account whose next nonce the client has taken, if any; see Publisher.
+func (t *Transaction) spared() (account common.Address) {
+	if t.HasNonce {
+		account = t.From
+	}
+	return account
+}
+
+// DeliverStored is like Prepare for a signed public transaction that serves as its own marker. Its data is the hash of a payload
 // that the node's transaction manager has stored. Of options, only Message, Mandatory and Data are used; Data is the
 // stored payload, which the sender's checks need.
-func (s *Sender) SealStored(ctx context.Context, tx *types.Transaction, options *Transaction, from string, to []string) error {
-	d := &draft{Transaction: &Transaction{Nonce: tx.Nonce(), To: tx.To(), Data: options.Data, Gas: tx.Gas()}, isStored: true}
+func (s *Sender) DeliverStored(ctx context.Context, tx *types.Transaction, options *Transaction, from string, to []string) error {
+	d := &draft{Transaction: &Transaction{Nonce: tx.Nonce(), HasNonce: true, To: tx.To(), Data: options.Data, Gas: tx.Gas()}, isStored: true}
 	d.setOptions(options.options())
 	config, err := s.chain.chainConfig()
 	if err != nil {
@@ -77,13 +100,24 @@ func (s *Sender) SealStored(ctx context.Context, tx *types.Transaction, options 
 	if err != nil {
 		return err
 	}
-	return s.manager.ErrorWithNames(s.manager.SendSigned(ctx, tx.Data(), tx.Hash(), d.recipients, terms))
+	// With an announcement too, as clients ask the parties for the data by the hash in the transaction.
+	origin, err := s.manager.SendSigned(ctx, tx.Data(), tx.Hash(), d.recipients, terms, d.key != nil)
+	if err == nil && d.key != nil {
+		d.sender, d.storedKey = origin.SenderKey, origin.Secret
+		err = s.announce(ctx, d, tx)
+	}
+	return s.manager.ErrorWithNames(err)
 }
 
 // complete chooses a draft's parties and version, and refuses a transaction that cannot do what its sender means.
 func (s *Sender) complete(ctx context.Context, d *draft, from string, to []string) (err error) {
 	if d.identity, err = s.manager.Identity(ctx); err != nil {
 		return err
+	}
+	if len(d.identity.Departed(to)) > 0 { // they may have joined a moment ago
+		if d.identity, err = s.manager.Refresh(ctx, nil); err != nil {
+			return err
+		}
 	}
 	if d.Signed != nil {
 		if err := d.unpackSigned(); err != nil {
@@ -108,8 +142,9 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 	}
 	if contract == nil {
 		d.sender, d.Parties, err = s.partiesOfNew(d.identity, from, to)
+		err = cmp.Or(err, checkNewParties(d.identity, without(d.Parties, d.identity.Former...)))
 	} else {
-		d.sender, d.Parties, err = s.partiesOfCall(d, from, to)
+		d.sender, d.Parties, err = s.partiesOfCall(ctx, d, from, to)
 	}
 	if err != nil {
 		return err
@@ -125,9 +160,6 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 	if err := s.checkChainID(d); err != nil {
 		return err
 	}
-	if err := s.setVersion(ctx, d); err != nil {
-		return err
-	}
 	executed, err := s.asExecuted(d.Transaction)
 	if err != nil {
 		return err
@@ -135,6 +167,10 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 	if err := s.chain.checkRoleNow(ctx, &executed); err != nil {
 		return err
 	}
+	if err := s.setVersion(ctx, d); err != nil { // last but one, as it may open the group
+		return err
+	}
+	executed.Version, executed.Seen, executed.GroupChain = d.Version, d.Seen, d.GroupChain
 	return s.checkReach(ctx, executed)
 }
 
@@ -159,7 +195,7 @@ func (s *Sender) completeProposal(ctx context.Context, d *draft, p *proposal, fr
 	if err := s.changes.checkApproval(ctx, d.identity, p); err != nil {
 		return err
 	}
-	return s.completeChange(d, p, from)
+	return s.completeChange(ctx, d, p, from)
 }
 
 // completeVote is complete for a transaction to a proposal. It reaches all the proposal's parties, whichever were named.
@@ -167,7 +203,7 @@ func (s *Sender) completeVote(ctx context.Context, d *draft, p *proposal, from s
 	if d.identity, err = s.manager.Refresh(ctx, nil); err != nil {
 		return err
 	}
-	if err := s.completeChange(d, p, from); err != nil {
+	if err := s.completeChange(ctx, d, p, from); err != nil {
 		return err
 	}
 	if approves, _ := decodeVote(d.Data); approves {
@@ -177,8 +213,8 @@ func (s *Sender) completeVote(ctx context.Context, d *draft, p *proposal, from s
 }
 
 // completeChange addresses a proposal or a vote, and refuses it if it would do nothing.
-func (s *Sender) completeChange(d *draft, p *proposal, from string) (err error) {
-	d.Parties, d.Version = p.parties(), p.version()
+func (s *Sender) completeChange(ctx context.Context, d *draft, p *proposal, from string) (err error) {
+	d.Parties, d.Version = p.audience(), p.version()
 	senders := d.Parties
 	if d.To == nil {
 		senders = p.proposers()
@@ -194,6 +230,15 @@ func (s *Sender) completeChange(d *draft, p *proposal, from string) (err error) 
 	} else {
 		d.recipients = without(d.recipients, d.identity.Departed(d.recipients)...)
 	}
+	if p.isTagged { // the voters need only tags, as a change is the way out for a group that can agree on no checkpoint
+		if err := s.keeper.open(ctx, d.Parties, d.spared()); err != nil {
+			return err
+		}
+		key := s.registry.standing(partiesHash(d.Parties)).key
+		if err := s.tag(ctx, d, &key); err != nil {
+			return err
+		}
+	}
 	trial := privateTransaction{sender: d.sender}
 	if trial.Transaction, err = s.asExecuted(d.Transaction); err != nil {
 		return err
@@ -201,7 +246,7 @@ func (s *Sender) completeChange(d *draft, p *proposal, from string) (err error) 
 	state, done := s.latestState()
 	defer done()
 	receipt := trial.receipt()
-	if _, err := newResults(state).runChange(&trial, receipt); err != nil || receipt.Reason == "" {
+	if _, err := newResults(state, &s.registry).runChange(&trial, receipt); err != nil || receipt.Reason == "" {
 		return err
 	}
 	return errors.New(receipt.Reason)
@@ -234,8 +279,28 @@ func (s *Sender) checkChainID(d *draft) error {
 	return err
 }
 
-// setVersion chooses version 2 if all parties run it. Later versions have the same rules for such a transaction.
+// tag gives a draft version 4. It refuses to add to a group that is held, as the sender's checks would use an old state.
+func (s *Sender) tag(ctx context.Context, d *draft, key *tagKey) error {
+	if s.currentHolds()[key.group].At != 0 {
+		if err := s.agreement.check(ctx, Scope{Parties: d.Parties}); ReasonOf(err) == ReasonHeld {
+			return err
+		}
+	}
+	d.key, d.Version, d.Seen = key, version4, s.Block()
+	if wider, isHeld := s.currentHolds().first(d.Seen, d.Parties); isHeld {
+		d.Seen = wider.At.block() - 1
+	}
+	return nil
+}
+
+// setVersion chooses version 4 if the group has tags or can get them now, and otherwise version 2 if all parties run it.
 func (s *Sender) setVersion(ctx context.Context, d *draft) (err error) {
+	if key, err := s.keeper.keyFor(ctx, d.Transaction); err != nil {
+		return err
+	} else if key != nil {
+		return s.tag(ctx, d, key)
+	}
+	s.keeper.noteUntagged(d.Parties)
 	if d.Version, err = s.manager.CommonVersion(ctx, d.Parties, version2); err != nil || d.Version >= version2 {
 		return err
 	}
@@ -268,11 +333,26 @@ func (s *Sender) partiesOfNew(identity *tm.Identity, from string, to []string) (
 	return sender, union([]string{sender}, to, always), errors.Join(err, alwaysErr)
 }
 
+// checkNewParties refuses parties that cannot get a contract, or must not.
+func checkNewParties(identity *tm.Identity, parties []string) error {
+	for _, party := range parties {
+		switch member := identity.Member(party); {
+		case member.IsPublic:
+			return fmt.Errorf("%s is a public node, where everybody could read the contract: leave it out", party)
+		case !member.IsMember && member.Name != "":
+			return fmt.Errorf("party %s is no longer a member of the network", party)
+		case !member.IsMember:
+			return fmt.Errorf("no transaction manager of this network holds %s", party)
+		}
+	}
+	return nil
+}
+
 // partiesOfCall returns the sender's key and all parties of a transaction to a contract.
-func (s *Sender) partiesOfCall(d *draft, from string, to []string) (string, []string, error) {
+func (s *Sender) partiesOfCall(ctx context.Context, d *draft, from string, to []string) (string, []string, error) {
 	parties, err := s.writableParties(*d.To)
 	if err == nil {
-		err = s.agreement.check(*d.To)
+		err = s.agreement.check(ctx, Scope{Addresses: []common.Address{*d.To}})
 	}
 	if err != nil {
 		return "", nil, err

@@ -1,0 +1,75 @@
+package private
+
+import (
+	"cmp"
+	"math/big"
+	"strings"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// A Scene is a node in some state, for the test of the gate. That test uses the package privateapi, and so is not in this one.
+type Scene struct {
+	Node             *Node
+	Geth, GroupPath  string
+	Contract, Public common.Address
+	Marker           *types.Transaction // writes to the contract, between two public transactions with logs
+	Block            *types.Block       // that has them, and a transaction of another group
+}
+
+// NewScene returns a scene in which B is in a state that is named after a reason of the gate, or in one of these:
+//   - "current"
+//   - "other held": B lacks the payload of the other group
+//   - "held, unknown" and "incomplete, unknown": B has also missed the contract's creation
+func NewScene(t *testing.T, state string) Scene {
+	n := newNetwork(t, "A", "B", "C")
+	n.managers["A"].name = "node1"
+	reason, _, isUnknown := strings.Cut(state, ",")
+	if reason != ReasonIncomplete {
+		n.upgrade()
+	}
+	c := newConsortium(n, 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	s := Scene{Geth: n.geth, GroupPath: "/private/node1", Public: crypto.CreateAddress(n.account(1), 0)}
+	n.public(1, nil, box)
+	_, s.Contract = n.private(a, 0, nil, box, "B")
+	_, other := n.private(a, 0, nil, box, "B", "C")
+	if n.commit(a, b); !isUnknown {
+		c.backUp("B")
+	}
+	n.commit(c.all()...)
+	if reason == ReasonFailed {
+		n.edit("B", func(m *fakeManager) { m.failure = "the disk is full" })
+	}
+	n.public(0, &s.Public, append(word(1), append(word(2), 0)...))
+	n.withholding("A", map[string][]string{"other held": {"B"}}[state], func() { n.set(a, 0, other, 0, 1, "B", "C") })
+	marker := n.set(a, 0, s.Contract, 0, 42, "B")
+	n.public(0, &s.Public, append(word(1), append(word(3), 0)...))
+	block := n.commit(a)
+	switch reason {
+	case ReasonIncomplete, ReasonHeld, ReasonSyncing:
+		c.stops["A"]()
+		c.stops["B"]()
+		n.edit("B", func(m *fakeManager) { clear(m.digests) }) // a backup lacks them too
+		n.setComparison("B", "A", map[bool]string{true: tm.Comparing, false: tm.ComparisonFailed}[reason == ReasonSyncing])
+		c.restore("B")
+	case ReasonStopped:
+		c.stops["A"]()
+		n.edit("B", func(m *fakeManager) {
+			m.digests = append(m.digests, tm.Digest{Contract: s.Contract, Block: block, Party: "A"})
+		})
+	}
+	s.Node = c.nodes["B"]
+	n.until("B is "+state, func() bool {
+		status := s.Node.Status()
+		return (status.Block == block || reason == ReasonFailed) && cmp.Or(status.Reason, "current") == strings.TrimPrefix(reason, "other ")
+	})
+	s.Block, _ = n.chain.Client().BlockByNumber(t.Context(), new(big.Int).SetUint64(block))
+	s.Marker = s.Block.Transaction(marker)
+	return s
+}

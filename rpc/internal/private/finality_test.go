@@ -1,0 +1,412 @@
+package private
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+var abd = []string{"A", "B", "D"}
+
+// finalBoxes starts four parties with a final box for each of modelGroups.
+func finalBoxes(t *testing.T) (c *consortium, a, b, d *Node) {
+	c = newConsortium(newNetwork(t, allParties...).upgrade(), 0)
+	c.createBoxes()
+	return c, c.nodes["A"], c.nodes["B"], c.nodes["D"]
+}
+
+// withheldWrite has D write to a contract, and keep the payload to itself.
+func (c *consortium) withheldWrite(contract common.Address) (marker common.Hash) {
+	parties, _ := c.nodes["D"].Contract(contract)
+	c.withholding("D", honestParties, func() { marker = c.set(c.nodes["D"], 0, contract, 0, 80, parties...) })
+	return marker
+}
+
+func (n *network) wantHeld(contract common.Address, executors ...*Node) {
+	n.Helper()
+	for _, x := range executors {
+		if _, err := x.servedStorage(contract, common.Hash{}, x.Block()); ReasonOf(err) != ReasonHeld {
+			n.Errorf("got %v, want a hold", err)
+		}
+	}
+}
+
+func (n *network) untilFree(executors ...*Node) {
+	n.Helper()
+	n.commit(executors...)
+	for _, x := range executors {
+		n.until("no group is held", func() bool { return len(x.currentHolds()) == 0 && n.isComplete(x) })
+	}
+}
+
+func (n *network) void(executors ...*Node) {
+	n.Helper()
+	for _, x := range executors {
+		if _, err := x.Void(n.Context(), x.Status().Held[0].ID, true); err != nil {
+			n.Fatal(err)
+		}
+	}
+	n.commit(executors...)
+}
+
+func TestMissingPayloadHoldsOnlyItsGroupAndComesFromAnyParty(t *testing.T) {
+	c, a, b, d := finalBoxes(t)
+	account := c.account(0)
+	c.edit("D", func(m *fakeManager) { m.account = &account }, a)
+	marker := c.withheldWrite(c.contracts[1])
+	later := c.set(a, 0, c.contracts[1], 1, 11, abd...)
+	c.set(a, 0, c.contracts[2], 0, 5, "B")
+	held := c.commit(c.all()...)
+	c.set(a, 0, c.contracts[2], 1, 6, "B")
+	c.commit(c.all()...)
+
+	c.wantHeld(c.contracts[1], a, b)
+	c.wantValue(c.contracts[2], 1, 6, a, b)
+	if status := a.Status(); status.Reason != ReasonHeld || status.Held[0].Block != held || status.Held[0].Sender != "D" ||
+		status.Held[0].Transaction != marker || len(c.nodes["C"].Status().Held) > 0 {
+		t.Errorf("%+v", status)
+	}
+	blocks := a.Blocks(t.Context())
+	c.deliver("D", "B")
+	c.edit("D", func(m *fakeManager) { m.withheld = honestParties })
+	c.edit("A", func(m *fakeManager) { m.fetches = true })
+	c.untilFree(a, b)
+	c.wantValue(c.contracts[1], 0, 80, a, b)
+	c.wantReceipt(later, "", a, b, d)
+	for len(blocks) > 0 {
+		if block := <-blocks; block.Removed {
+			t.Error("block", block.Number, "was undone")
+		}
+	}
+}
+
+func TestTransactionWaitsOnlyForTheWiderGroupThatItReads(t *testing.T) {
+	c, a, b, _ := finalBoxes(t)
+	c.withheldWrite(c.contracts[0])
+	c.private(a, 0, nil, summing(c.contracts[0], c.contracts[2], 1), "B")
+	stranger, _ := c.private(a, 0, nil, summing(common.Address{9}, c.contracts[1], 1), abd...)
+	c.commit(c.all()...)
+	c.wantHeld(c.contracts[2], a, b)
+	c.wantReceipt(stranger, notShared, a, b)
+	c.deliver("D", "A")
+	c.untilFree(a)
+	c.wantValue(c.contracts[2], 0, 81, a)
+}
+
+func TestNodeWithOnlyItsKeyKnowsWhatItLacks(t *testing.T) {
+	c, a, _, _ := finalBoxes(t)
+	failed, _ := c.private(a, 0, nil, []byte{byte(vm.INVALID)}, "B")
+	b := c.restore("B")
+	c.commit(a, b)
+	c.wantHeld(c.contracts[2], b)
+	if receipt, err := b.servedReceipt(failed); ReasonOf(err) != ReasonHeld {
+		t.Error(receipt, err)
+	}
+	c.deliver("A", "B")
+	c.untilFree(b)
+	c.wantReceipt(failed, "invalid opcode", a, b)
+}
+
+func TestPartiesVoidWhatADeniedPartyWithholdsAndRemoveIt(t *testing.T) {
+	c, a, b, d := finalBoxes(t)
+	contract := c.contracts[1]
+	marker := c.withheldWrite(contract)
+	later := c.set(a, 0, contract, 1, 11, abd...)
+	c.commit(c.all()...)
+	secret := d.ledger.registry.standing(partiesHash(abd)).key
+	c.void(a, b)
+	if held := a.Status().Held; len(held) != 1 || !slices.Equal(held[0].Missing, []string{"D"}) {
+		t.Fatalf("a member has to be asked: %+v", held)
+	}
+	c.edit("D", hasLeft, a, b)
+	c.void(a, b)
+	hash := make([]byte, tm.HashBytes)
+	again := c.public(1, &MarkerAddress, secret.tagged(hash, markerInput(hash, c.account(1), 0))).Hash()
+	c.deliver("D", "A")
+	c.untilFree(a, b)
+	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("D", contract))
+
+	a = c.rebuild("A") // it meets the payload before the votes
+	c.untilFree(a, b)
+	c.wantReceipt(marker, reasonVoided, a, b)
+	c.wantReceipt(again, reasonClosed, a, b)
+	c.wantReceipt(later, "", a, b)
+	c.wantValue(contract, 0, 0, a, b)
+	if incidents := a.Status().Incidents; len(incidents) > 0 {
+		t.Error(incidents)
+	}
+}
+
+func TestVoteIsWithdrawnIfThePayloadArrives(t *testing.T) {
+	c, a, b, _ := finalBoxes(t)
+	c.withheldWrite(c.contracts[1])
+	c.commit(c.all()...)
+	c.void(a)
+	c.deliver("D", "A")
+	c.untilFree(a)
+	c.wantValue(c.contracts[1], 0, 80, a)
+	if c.commit(b); len(b.Status().Held[0].Approved) > 0 {
+		t.Error("A's vote still counts")
+	}
+}
+
+func TestOnePartyCanNeitherVoidNorErase(t *testing.T) {
+	c, a, b, d := finalBoxes(t)
+	settled := c.set(a, 0, c.contracts[1], 0, 7, abd...)
+	block := c.commit(c.all()...)
+	for _, content := range []decision{
+		{Kind: voidVote, Number: 1, Span: span{1, positionOf(block, lastStep)}},
+		{Kind: openNew, Block: block},
+		{Kind: checkpoint, Block: block, Attachment: make([]byte, attachmentNameBytes)},
+	} {
+		if _, err := d.publishAlone(t.Context(), d.newMotion(content, abd, ab)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.stops["D"]()
+	c.commit(a, b)
+	if receipt, err := a.Receipt(settled, block); err != nil || receipt.Status != 1 || len(a.Status().Held) > 0 {
+		t.Error(receipt, err)
+	}
+}
+
+func TestOutsiderCannotHoldAGroup(t *testing.T) {
+	c, a, b, d := finalBoxes(t)
+	payload, err := a.deliverNow(t.Context(), &Transaction{From: c.account(0), Nonce: 99, Data: box}, "", ab)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.public(1, &MarkerAddress, payload)
+	m := d.newMotion(decision{Kind: applyVote, Block: d.Block(), Attachment: make([]byte, attachmentNameBytes)}, abd, ab)
+	m.setFlag(flagBefore, ab)
+	d.publishAlone(t.Context(), m)
+	if c.commit(a, b); len(a.Status().Held)+len(b.Status().Held) > 0 {
+		t.Error(a.Status().Held, b.Status().Held)
+	}
+}
+
+func TestLatePayloadWithoutATagIsALastingIncident(t *testing.T) {
+	c := newConsortium(newNetwork(t, allParties...), 0)
+	c.createBoxes()
+	marker := c.plant(c.contracts[1], abd)
+	c.commit(c.all()...)
+	c.commit(c.all()...)
+	if outdated := c.nodes["A"].Status().NotFinal; len(outdated) != 3 || !slices.Contains(outdated[0].Outdated, "B") {
+		t.Error(outdated)
+	}
+	c.stops["B"]() // a node that was down meanwhile has served the old results too
+	c.deliver("D", "A")
+	c.deliver("D", "B")
+	c.startWith("B", c.stores["B"])
+	c.untilFree(c.all()...)
+	c.backUp("A")
+	for _, x := range []*Node{c.nodes["A"], c.nodes["B"]} {
+		found := x.Status().Incidents
+		if len(found) != 1 || found[0].Kind != IncidentRewritten || found[0].Sender != "D" || found[0].Transaction != marker {
+			t.Fatal(found)
+		}
+		if existed, err := x.Acknowledge(found[0].ID); !existed || err != nil || len(x.Status().Incidents) > 0 {
+			t.Error(existed, err)
+		}
+	}
+}
+
+func TestContractWithoutTheRegulatorIsAnIncident(t *testing.T) {
+	n := newNetwork(t, "A", "B", "R").upgrade()
+	n.managers["A"].always = []string{"R"}
+	a, b, r := n.running("A"), n.running("B"), n.running("R")
+	n.commit(a, b, r)
+	n.private(b, 0, nil, box, "A", "R")
+	marker, _ := n.private(b, 0, nil, box, "A")
+	n.commit(a)
+	if found := a.Status().Incidents; len(found) != 1 || found[0].Kind != IncidentLeftOut || found[0].Transaction != marker {
+		t.Error(found)
+	}
+}
+
+func TestGroupThatReadsAWiderOneWaitsForItsUpgrade(t *testing.T) {
+	n, a, b, c, _ := contractOfAAndB(t, version3)
+	_, shared := n.private(a, 0, nil, box, "B", "C")
+	n.private(a, 0, nil, creationOf(vm.PUSH0, vm.EXTCODESIZE), "B")
+	_, alone := n.private(a, 0, nil, box)
+	n.commit(a, b, c)
+	for _, party := range ab {
+		n.edit(party, func(m *fakeManager) { m.version = version4 }, a, b)
+	}
+	n.until("A's own group is final", func() bool { return len(a.notFinal()) == 2 })
+	for _, each := range a.Status().NotFinal {
+		if !slices.Equal(each.Outdated, []string{"C"}) {
+			t.Error(each)
+		}
+	}
+	_, err := a.deliverNow(t.Context(), &Transaction{Data: summing(shared, alone, 1), Gas: 1e6}, "", nil)
+	n.wantError(err, "its own group is final")
+	n.upgrade(a, b, c).untilFinal(a, b, c)
+	tx, _ := n.private(a, 0, nil, summing(shared, alone, 1))
+	n.commit(a)
+	n.wantReceipt(tx, "", a)
+}
+
+// stored returns a transaction as a client signs it after /storeraw.
+func (n *network) stored(party string, to *common.Address, data []byte) *types.Transaction {
+	hash := tm.StoredHash(data, storedSecret, party)
+	n.edit(party, func(m *fakeManager) { m.payloads[string(hash)] = &tm.Payload{Payload: data, Sender: party} })
+	return n.sign(2, to, hash)
+}
+
+func TestStoredTransactionCountsOnlyWithItsAnnouncement(t *testing.T) {
+	c, a, _, d := finalBoxes(t)
+	contract := c.contracts[1]
+	send := func(value, claimed uint64) common.Hash {
+		tx := c.stored("D", &contract, append(word(0), word(value)...))
+		if err := d.DeliverStored(t.Context(), tx, &Transaction{Data: append(word(0), word(claimed)...)}, "", abd); err != nil {
+			t.Fatal(err)
+		}
+		c.publish(tx)
+		return tx.Hash()
+	}
+	forged := send(1, 2)
+	c.withholding("D", honestParties, func() { send(3, 3) })
+	planted := c.stored("D", &contract, append(word(0), word(4)...))
+	c.publish(planted)
+	c.commit(a, d)
+	c.wantHeld(contract, a)
+	if _, err := d.Manager.SendSigned(t.Context(), planted.Data(), planted.Hash(), ab, nil, false); err != nil {
+		t.Fatal(err)
+	}
+	c.deliver("D", "A")
+	c.untilFree(a, d)
+	c.wantReceipt(forged, reasonMismatch, a, d)
+	c.wantValue(contract, 0, 3, a, d)
+}
+
+func TestFinalGroupKeepsItsChainIDAndLogIndexesThroughChanges(t *testing.T) {
+	c, _, b, d := finalBoxes(t)
+	contract, parties := c.contracts[3], []string{"B", "C", "D"}
+	raw, _ := c.signFor(modelGroups[3], c.founded(modelGroups[3]).FirstNonce, &contract, append(word(0), word(5)...))
+	marker, err := d.deliverNow(t.Context(), &Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], Signed: raw}, "", modelGroups[3])
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.public(0, &MarkerAddress, marker)
+	written := c.commit(c.all()...)
+	c.change(c.nodes, "D", adding("B", contract))
+	c.wantValue(contract, 0, 5, b, d)
+	g := c.groupAt(b, parties)
+	if next, _ := b.GroupNonce(parties, c.account(3), b.Block()); g.ChainID.Cmp(c.founded(modelGroups[3]).ChainID) != 0 || next != g.FirstNonce+1 {
+		t.Error(g, next)
+	}
+	if chain, err := d.ChainOf(g); err != nil || !chain.IsOrdered(written) {
+		t.Error(chain, err)
+	}
+	if err := b.Judge(written, Scope{Addresses: []common.Address{contract}, ReadsState: true}); ReasonOf(err) != ReasonNoHistory {
+		t.Error(err)
+	}
+}
+
+func TestContractsWithoutTagsBecomeFinalWhenADepartedPartyIsRemoved(t *testing.T) {
+	c := newConsortium(newNetwork(t, allParties...), 0)
+	c.createBoxes()
+	a, b, contract := c.nodes["A"], c.nodes["B"], c.contracts[1]
+	c.plant(contract, abd)
+	c.set(a, 0, contract, 1, 11, abd...)
+	c.edit("D", hasLeft, a, b)
+	c.upgrade(a, b).commit(a, b)
+	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("D", contract))
+	c.deliver("D", "A")
+	c.untilFree(a, b)
+	c.wantValue(contract, 0, 0, a, b)
+	c.wantValue(contract, 1, 11, a, b)
+}
+
+func TestAbsentPartyLearnsOfItsRemovalAndCanObject(t *testing.T) {
+	c, a, b, d := finalBoxes(t)
+	contract := c.contracts[1]
+	c.edit("D", hasLeft, a, b)
+	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("D", contract))
+	c.deliver("A", "D")
+	c.untilFree(d)
+	changes, _ := d.PartyChanges()
+	if _, err := d.writableParties(contract); err == nil || len(changes) != 1 || changes[0].State != ChangeDone || !changes[0].WasAbsent {
+		t.Fatal(changes, err)
+	}
+	if _, err := d.Object(t.Context(), changes[0].Address); err != nil {
+		t.Fatal(err)
+	}
+	c.commit(a, d)
+	ofA, _ := a.writableParties(contract)
+	if ofD, _ := d.writableParties(contract); !slices.Equal(ofD, abd) || !slices.Equal(ofA, ab) {
+		t.Error(ofA, ofD)
+	}
+}
+
+func TestImportIsFinalAndSurvivesARebuild(t *testing.T) {
+	c, a, b, _ := finalBoxes(t)
+	contract := common.Address{1}
+	for _, x := range []*Node{a, b} {
+		c.stageBox(x, contract, 11, ab...)
+	}
+	c.change(c.nodes, "A", ChangeRequest{Contracts: []common.Address{contract}, Import: true})
+	b = c.restore("B")
+	c.commit(b)
+	c.wantHeld(contract, b)
+	c.deliver("A", "B")
+	c.untilFree(b)
+	c.wantValue(contract, 1, 11, a, b)
+}
+
+func TestNewKeyTakesOverFinalContractsAndTheOldOneCannotVoidThem(t *testing.T) {
+	n := newNetwork(t, "A", "B", "N").upgrade()
+	n.managers["A"].name, n.managers["N"].name = "node1", "node1"
+	a, b := n.node("A", t.TempDir()), n.running("B")
+	stop := n.start(a)
+	n.commit(a, b)
+	_, contract := n.private(a, 0, nil, box, "B")
+	n.commit(a, b)
+	stop()
+	x := n.rotate("A", "N", b)
+	n.change(map[string]*Node{"A": x, "N": x, "B": b}, "A", replacing("A", "N", contract))
+	n.set(x, 0, contract, 1, 21, "B")
+	n.commit(x, b)
+	n.wantValue(contract, 1, 21, x, b)
+
+	n.until("the old key is retired", func() bool { return x.ledger.registry.areRetired([]string{"A"}) })
+	thief := n.running("A")
+	block := n.commit(thief)
+	thief.publishAlone(t.Context(), x.newMotion(decision{Kind: voidVote, Number: 1, Span: span{1, positionOf(block, 0)}}, ab, []string{"B"}))
+	n.commit(x, b)
+	n.wantValue(contract, 1, 21, x, b)
+}
+
+func TestUntaggedProposalCannotTouchAFinalContract(t *testing.T) {
+	c, a, _, d := finalBoxes(t)
+	contract := c.contracts[1]
+	c.edit("D", func(m *fakeManager) { c.managers["X"] = c.manager("X") })
+	parties := []string{"A", "B", "D", "X"}
+	before := c.digests(a)[contract]
+	tx, _ := c.force(d, 0, Transaction{Data: ExtensionRequest(contract, "X", c.account(1)), Parties: parties, Version: version1})
+	c.commit(a)
+	if c.wantReceipt(tx, "have become final", a); c.digests(a)[contract] != before {
+		t.Error("the contract has changed")
+	}
+}
+
+// Markers and records stay on the chain, so these values must never change.
+func TestTagsAndDecisionsAreStable(t *testing.T) {
+	key, hash := newTagKey([]byte{1}, partiesHash(ab), 1), make([]byte, tm.HashBytes)
+	content := decision{1, [8]byte{2}, 3, 4, span{5, 6}, common.Address{7}, common.Hash{8}, common.Hash{9}, []byte{10}, []byte{11}}
+	state := snapshot{[]common.Address{{1}}, common.Hash{2}, common.Hash{3}, []accountNonce{{common.Address{4}, 5}}, []position{positionOf(6, 7)}, nil}
+	got := crypto.Keccak256Hash(
+		key.tagged(hash, markerInput(hash, common.Address{2}, 3)), key.tagged(hash, announcementInput(hash)), announcedName(common.Hash{4}),
+		content.encode(), state.digest().Bytes(),
+	)
+	if got != common.HexToHash("0x46f2e1f0a42723a1d382594ca338c7aced11159dc50c483b918efce2476116b2") {
+		t.Error(got)
+	}
+}

@@ -1,0 +1,179 @@
+package private
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
+)
+
+// A step of a block waits if this node lacks its payload, and so do all later steps of its groups. Other groups go on. When the
+// payload arrives, the executor adds the results to their old blocks; see resume.go.
+
+// Causes for which a step waits.
+const (
+	CausePayload = "payload" // the transaction manager lacks it
+	CauseState   = "state"   // the parties have not handed over the contracts yet
+	CauseVote    = "vote"    // this node has voted to void it
+	CauseGroup   = "group"   // an earlier step waits, in its own group or in one that it needs
+)
+
+// waiting is a step that has not run.
+type waiting struct {
+	At          position
+	Groups      []common.Hash
+	Cause       string
+	Name        []byte // of the payload that is missing, if any
+	Transaction common.Hash
+	Account     common.Address // that sent the transaction
+	HoldsPast   bool           // the step says which earlier transactions count
+}
+
+// hold is the first step of a group that waits.
+type hold struct {
+	waiting
+	parties []string
+	since   time.Time
+}
+
+// holds has the groups that are held. The ledger replaces the map, and never changes it.
+type holds map[common.Hash]hold
+
+// covers reports whether the group's state after a block is unknown.
+func (h hold) covers(block uint64) bool { return h.At != 0 && (h.HoldsPast || h.At.block() <= block) }
+
+// first returns the earliest hold that covers a block, among the groups that have at least these parties.
+func (all holds) first(block uint64, parties []string) (first hold, ok bool) {
+	for _, h := range all {
+		if h.covers(block) && isSubset(parties, h.parties) && (!ok || h.At < first.At) {
+			first, ok = h, true
+		}
+	}
+	return first, ok
+}
+
+func (l *ledger) currentHolds() holds {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return l.holds
+}
+
+// holdOf returns the hold that hides an address after a block. A missing payload may create any contract, or bring back one that
+// this node has left. The caller holds the lock.
+func (l *ledger) holdOf(a common.Address, block uint64) (hold, bool) {
+	parties, isKnown := l.contracts[a]
+	if len(l.holds) == 0 || !isKnown || l.left[a] {
+		return l.holds.first(block, nil)
+	}
+	h := l.holds[partiesHash(parties)]
+	return h, h.covers(block)
+}
+
+// eachWaiting visits the steps of a group that wait, in order, until visit returns false.
+func (s *store) eachWaiting(group common.Hash, visit func(waiting) bool) error {
+	return each(s.db, key(waitingKey, group[:]), nil, func(_, value []byte) (bool, error) {
+		var w waiting
+		err := rlp.DecodeBytes(value, &w)
+		return err == nil && visit(w), err
+	})
+}
+
+func saveWaiting(batch *pebble.Batch, steps []waiting) {
+	for _, w := range steps {
+		for _, group := range w.Groups {
+			save(batch, key(waitingKey, group[:], w.At.bytes()), w, nil)
+		}
+	}
+}
+
+func deleteWaiting(batch *pebble.Batch, steps []waiting) {
+	for _, w := range steps {
+		for _, group := range w.Groups {
+			batch.Delete(key(waitingKey, group[:], w.At.bytes()), nil)
+		}
+	}
+}
+
+// loadHolds reads the first waiting step of each group. The caller holds the lock.
+func (l *ledger) loadHolds() error {
+	found, state := holds{}, newState(l.store.db, l.head.Number)
+	for from := key(waitingKey); from != nil; {
+		start := from
+		from = nil
+		err := each(l.store.db, key(waitingKey), start, func(at, value []byte) (_ bool, err error) {
+			group := common.Hash(at[1:])
+			h := hold{since: cmp.Or(l.holds[group].since, time.Now())}
+			if h.parties, err = state.parties(group); err == nil {
+				err = rlp.DecodeBytes(value, &h.waiting)
+			}
+			found[group], from = h, upperBound(key(waitingKey, group[:]))
+			return false, err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	l.holds = found
+	return nil
+}
+
+// Hold describes a group that is held, and the vote that would let it go on.
+type Hold struct {
+	ID          common.Hash    `json:"id"`
+	Parties     []string       `json:"parties"`
+	Block       uint64         `json:"block"`
+	Transaction common.Hash    `json:"transaction"`
+	Account     common.Address `json:"account"`
+	Sender      string         `json:"sender"` // key of the member that has the account, if any
+	Since       int64          `json:"since"`
+	Cause       string         `json:"cause"`
+	Text        string         `json:"text"`
+	Count       int            `json:"count"` // of the transactions that the vote would void
+	CanVoid     bool           `json:"canVoid"`
+	Approved    []string       `json:"approved"`
+	Missing     []string       `json:"missing"`
+	HasApproved bool           `json:"hasApproved"`
+}
+
+// describeHolds returns the holds for the status, the oldest first.
+func (k *Keeper) describeHolds() []Hold {
+	all := []Hold{}
+	for group, h := range k.currentHolds() {
+		described := Hold{
+			Parties: h.parties, Block: h.At.block(), Transaction: h.Transaction, Account: h.Account, Since: h.since.Unix(),
+			Sender: k.agreement.ownerOf(h.Account), Cause: h.Cause, Text: k.agreement.describe(h), Approved: []string{}, Missing: []string{},
+		}
+		if offer, err := k.offer(group); err != nil {
+			described.Text += ": " + err.Error()
+		} else if offer != nil {
+			approvers := k.registry.approvers(offer.motion)
+			described.ID, described.Count, described.CanVoid = offer.id, offer.count, h.Cause != CauseVote
+			described.Approved, described.Missing = orEmpty(approvers), without(offer.voters(), approvers...)
+			described.HasApproved = overlaps(approvers, k.manager.LastIdentity().Keys)
+		}
+		all = append(all, described)
+	}
+	slices.SortFunc(all, func(a, b Hold) int {
+		return cmp.Or(cmp.Compare(a.Block, b.Block), slices.Compare(a.Parties, b.Parties))
+	})
+	return all
+}
+
+// describe returns a sentence about a hold.
+func (a *agreement) describe(h hold) string {
+	sender := "the account " + h.Account.String()
+	if owner := a.ownerOf(h.Account); owner != "" {
+		sender = a.manager.Names(owner)[0]
+	}
+	cause := map[string]string{
+		CausePayload: "this node lacks the payload of %v, which %s sent",
+		CauseState:   "the parties have not handed over the contracts of the change in %v, which %s sent",
+		CauseVote:    "this node has voted to void %v, which %s sent, and withdraws that vote as the payload has arrived",
+		CauseGroup:   "%v, which %s sent, waits for earlier transactions",
+	}[h.Cause]
+	return fmt.Sprintf("the group of %s is held from block %d: "+cause, a.manager.ListNames(h.parties), h.At.block(), h.Transaction, sender)
+}

@@ -1,0 +1,225 @@
+package private
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+)
+
+// Judge applies the gate's rules; see [Guarded].
+func (a *agreement) Judge(block uint64, scope Scope) error {
+	a.rLockAll()
+	defer a.rUnlockAll()
+	err := a.judgeProgress(block)
+	if err == nil && scope.OnlyNonces {
+		err = a.judgeParties(scope.Parties, block)
+	} else if err == nil && scope.Parties != nil {
+		err = a.judgeGroup(scope.Parties, block)
+	}
+	if err == nil && scope.AllGroups {
+		err = a.judgeUnknown(block)
+	}
+	if err == nil && (scope.Transaction != nil || scope.WholeBlock) {
+		err = a.judgeTransactions(scope.Transaction, block)
+	}
+	hasPrivate := len(scope.Addresses) == 0
+	for _, address := range scope.Addresses {
+		if err != nil {
+			return err
+		}
+		if _, isPrivate := a.contracts[address]; !isPrivate {
+			if err = a.judgeUnknown(block); err != nil {
+				err = refusal(ReasonOf(err), "%v may be a private contract, and %v", address, err)
+			}
+		} else if hasPrivate, err = true, a.judgeContract(address, block); err == nil && scope.ReadsState {
+			err = a.judgeHistory(address, block)
+		}
+	}
+	if err == nil && !hasPrivate {
+		return ErrPublic
+	}
+	return err
+}
+
+// KnowsAllContracts reports whether the node has run all blocks that it has seen, and can lack no payload.
+func (a *agreement) KnowsAllContracts() bool {
+	a.rLockAll()
+	defer a.rUnlockAll()
+	return a.hasRun(a.present) && len(a.holds) == 0 && a.judgeUnknown(a.present) == nil
+}
+
+// IsNoParty reports whether the node has caught up once, and has neither contracts nor groups.
+func (l *ledger) IsNoParty() bool {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return l.hasRun(0) && len(l.contracts) == 0 && l.registry.isEmpty()
+}
+
+// check applies the gate to the latest state of contracts that this node is about to write or decide on.
+func (a *agreement) check(ctx context.Context, scope Scope) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, recoveryWait)
+	defer cancel()
+	a.await(ctx, func() bool {
+		err = a.Judge(a.Block(), scope)
+		return ReasonOf(err) != ReasonSyncing && (ReasonOf(err) != ReasonHeld || !a.hasNewHold())
+	})
+	return err
+}
+
+// hasNewHold reports whether a hold has begun so recently that its payload is probably on its way.
+func (l *ledger) hasNewHold() bool {
+	for _, h := range l.currentHolds() {
+		if time.Since(h.since) < recoveryWait {
+			return true
+		}
+	}
+	return false
+}
+
+// The caller of the following methods holds the locks.
+
+var errFetching = refusal(ReasonSyncing,
+	"this node is behind with its private contracts, and fetches transactions from the other parties: try again in a moment")
+
+func (a *agreement) judgeProgress(block uint64) error {
+	needed := max(block, a.head.Scanned)
+	switch {
+	case a.hasRun(block):
+		return nil
+	case a.problem != nil:
+		return refusal(ReasonFailed, "private transactions stopped at block %d: %s", a.head.Number, a.problem)
+	case a.head.Number >= needed:
+		return errFetching
+	}
+	return refusal(ReasonSyncing, "private transactions have run up to block %d of %d: try again in a moment", a.head.Number, needed)
+}
+
+func (a *agreement) errHeld(h hold) error {
+	return refusal(ReasonHeld, "this node is behind: %s; see `quorumkit status`", a.describe(h))
+}
+
+// judgeParties refuses while a payload of some parties is missing, or may be.
+func (a *agreement) judgeParties(parties []string, block uint64) error {
+	group := partiesHash(parties)
+	switch h := a.holds[group]; {
+	case h.covers(block):
+		return a.errHeld(h)
+	case a.registry.standing(group).isFinal():
+		return nil
+	case a.recovery.isBehindAny(parties):
+		return errFetching
+	}
+	return a.checkComplete(parties)
+}
+
+func (a *agreement) judgeGroup(parties []string, block uint64) error {
+	if err := a.judgeParties(parties, block); err != nil {
+		return err
+	}
+	for _, stopped := range a.stopped(maps.Keys(a.differing)) {
+		if slices.Equal(a.contracts[stopped.Contract], parties) {
+			return refusal(ReasonStopped, "the group's contract %v is stopped, so this node may lack some of its events: see "+
+				"`quorumkit status`", stopped.Contract)
+		}
+	}
+	return nil
+}
+
+func (a *agreement) judgeContract(contract common.Address, block uint64) error {
+	if h, isHeld := a.holdOf(contract, block); isHeld {
+		return a.errHeld(h)
+	}
+	var err error
+	if a.isParty(contract) {
+		err = a.judgeParties(a.contracts[contract], block)
+	}
+	if ReasonOf(err) != ReasonSyncing { // the difference may end with the payloads that are on their way
+		err = cmp.Or(a.judgeDigests(contract), err)
+	}
+	return err
+}
+
+func (a *agreement) judgeDigests(contract common.Address) error {
+	if found := a.stopped(maps.Values(a.claims[contract])); len(found) > 0 {
+		return refusal(ReasonStopped, "private contract %v is stopped: its state at block %d differs from that of party %s",
+			contract, found[0].Block, a.manager.Describe(found[0].Party))
+	}
+	return nil
+}
+
+// judgeUnknown refuses to say that something does not exist while any payload is missing, or may be.
+func (a *agreement) judgeUnknown(block uint64) error {
+	if h, isHeld := a.holds.first(block, nil); isHeld {
+		return a.errHeld(h)
+	}
+	return a.checkComplete(a.mayHaveUntagged())
+}
+
+// judgeTransactions judges the result of one transaction of a block, or of all if tx is nil.
+func (a *agreement) judgeTransactions(tx *common.Hash, block uint64) error {
+	found, err := a.resultsOf(block)
+	if err != nil {
+		return err
+	}
+	for _, w := range found.waiting {
+		if isTransaction := w.At&firstChangeStep == 0; isTransaction && (tx == nil || w.Transaction == *tx) {
+			return a.errHeld(a.holds[w.Groups[0]])
+		}
+	}
+	var receipt *Receipt
+	if tx != nil {
+		receipt = found.receipts[*tx]
+	}
+	for _, h := range a.holds {
+		if h.HoldsPast && block <= h.At.block() {
+			return a.errHeld(h)
+		}
+	}
+	if receipt == nil {
+		return a.checkComplete(a.mayHaveUntagged())
+	}
+	isFinal := a.registry.standing(receipt.Group).isFinal()
+	if !isFinal && receipt.Status != types.ReceiptStatusSuccessful && (receipt.To == nil || a.contracts[*receipt.To] == nil) {
+		return a.checkComplete(a.mayHaveUntagged()) // it may have failed for lack of a contract
+	}
+	for _, contract := range receipt.contracts() {
+		if a.contracts[contract] == nil || err != nil {
+			continue
+		}
+		if isFinal { // whatever waits after it
+			err = a.judgeDigests(contract)
+		} else {
+			err = a.judgeContract(contract, block)
+		}
+	}
+	return err
+}
+
+// judgeHistory refuses to show a contract as empty for the time before this node got it.
+func (a *agreement) judgeHistory(contract common.Address, block uint64) error {
+	if block >= a.head.Number {
+		return nil
+	}
+	if existed, err := newState(a.store.db, block).has(key(accountKey, contract[:])); existed || err != nil {
+		return err
+	}
+	first, err := a.store.firstBlockOf(contract)
+	for address, p := range a.extensions {
+		if err != nil || !p.names(contract) {
+			continue
+		}
+		_, changed, failure := versionAt(a.store.db, key(slotKey, address[:], outcomeSlot[:]), first)
+		if change, ok := a.registry.change(p.id(address)); ok {
+			changed = change.At.block()
+		}
+		if err = failure; changed == first {
+			return refusal(ReasonNoHistory, "this node got the private contract %v in block %d, and does not have its earlier states", contract, first)
+		}
+	}
+	return err
+}
