@@ -22,7 +22,7 @@ from results import with_results
 
 HERE = Path(__file__).resolve().parent
 README = HERE / "README.md"
-NAMES = sorted({path.stem for path in HERE.glob("*.py")} - {"all", "distance", "measuring", "results"})
+NAMES = sorted({path.stem for path in HERE.glob("*.py")} - {"all", "distance", "linked", "measuring", "results"})
 
 
 def run(name: str, options: list[str]) -> tuple[int, str]:

@@ -1,6 +1,7 @@
 """Measures how a consortium's size and its members' distance change finality, and what a node costs.
 
     .venv/bin/python benchmarks/members.py [--validators 4 7 13 19] [--round-trips 0 100 250] [--seconds 30]
+    .venv/bin/python benchmarks/members.py --links --validators 4 --round-trips 0 100    # see linked.py
 
 Each round starts a network of each size for each engine in turn. For each round trip, all packets between the nodes are
 delayed by half of it (`distance.py`). The network then gets five transfers for each period, and then as many private
@@ -27,6 +28,7 @@ from dataclasses import dataclass, replace
 import psutil
 
 from distance import Distance, enter_namespace
+from linked import compare_links
 from load import PRIVATE_SPECS, run_load
 from measuring import (
     ENGINES,
@@ -148,7 +150,10 @@ def main() -> None:
     parser.add_argument("--round-trips", type=int, nargs="+", default=[0, 100, 250], help="in ms (default: 0 100 250)")
     parser.add_argument("--seconds", type=float, default=30.0, help="duration of each load (default: 30)")
     parser.add_argument("--period", type=int, default=1, help="seconds between blocks (default: 1)")
+    parser.add_argument("--links", action="store_true", help="compare members with and without links instead")
     arguments = parser.parse_args()
+    if arguments.links and arguments.period != 1:
+        parser.error("--period: not with --links")
     enter_namespace()
     distance = Distance()
     engines = [engine for engine in engines_here() if engine in PRIVATE_SPECS]
@@ -156,6 +161,9 @@ def main() -> None:
         ENGINES[engine] = ENGINES[engine].replace("consensus: {", f"consensus: {{period: {arguments.period}, ")
     if arguments.quick:
         arguments.validators, arguments.round_trips, arguments.seconds = [2], [100], 1.0
+    if arguments.links:
+        compare_links(distance, arguments)
+        return
     results: dict[tuple[int, int, str], list[Figures]] = defaultdict(list)
     for _, size, engine in itertools.product(range(rounds_of(arguments)), arguments.validators, engines):
         for round_trip, figures in run_round(engine, size, distance, arguments):

@@ -177,6 +177,18 @@ member:
     existingSecret: ""
     # -- Key in the Secret.
     key: invitation
+  link:
+    # -- One port with TLS for all traffic between members, such as 443; 0 for five ports. Empty means five, but a node
+    # that a member with a link has invited then has its link on port 9546.
+    port: null
+    # -- HTTP proxy for connections to the other members' links: `http://HOST:PORT` or `http://USER@HOST:PORT`.
+    proxy: ""
+    # -- Secret with the key `password`, for the proxy's user.
+    proxySecret: ""
+    # -- Secret with `tls.crt` and `tls.key`: your certificate for `member.host`. Empty means that the link makes its own.
+    certificateSecret: ""
+    # -- Secret with `ca.crt`: the authority that must have issued the certificates of all other members.
+    authoritySecret: ""
 
 # -- For a node that founds its network alone: whether it has done so. If it has, a pod with an empty volume waits for its
 # backup, and founds no second ledger. Empty means that the node notes this itself in the ConfigMap `NAME-founded`, for

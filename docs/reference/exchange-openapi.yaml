@@ -139,6 +139,7 @@ components:
           additionalProperties: { type: integer }
         redeeming: { type: boolean, description: Whether the node is about to give out the next ordinal. }
         rotations: { type: boolean, description: Whether the node understands rotations and generations of keys. }
+        links: { type: boolean, description: "Whether the node can dial a link, if the request has the term `links`." }
         open_ports:
           type: object
           description: Whether the node could connect to each of the sender's ports in the term `connect_back`.

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from Crypto.PublicKey import ECC, RSA
 
+from support.certificates import authority, certify
 from support.cluster import command
 from support.key_services import Vault, needs_vault, running_vault
 from support.member_releases import Member
@@ -49,9 +50,25 @@ def test_member_may_dial_every_port_of_the_others_and_opens_only_its_own() -> No
     assert {each["port"] for each in opened} == {30303, 9546, 26656, 26657, 9001}
 
 
+def test_member_with_a_link_has_one_port_and_may_dial_its_proxy() -> None:
+    peers = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
+    link = {"port": 443, "proxy": "http://ledger@proxy:3128", "proxySecret": "proxy"}
+    documents = rendered(INVITED | {"member": INVITED["member"] | {"link": link}, "consortium": {"peers": peers}})
+    assert documents["Service", "mynet-0-peer"]["spec"]["ports"] == [
+        {"name": "link", "port": 443, "targetPort": "link"}
+    ]
+    policy = documents["NetworkPolicy", "mynet"]["spec"]
+    assert {"from": peers, "ports": [{"protocol": "TCP", "port": spec_in(documents).link.listens_on}]} in policy[
+        "ingress"
+    ]
+    assert {"ports": [{"protocol": "TCP", "port": 3128}]} in policy["egress"]
+
+
 @pytest.mark.parametrize(
     ("values", "message"),
     [
+        ({"member": {"link": {"port": 443}}}, "only with member.host"),
+        (FOUNDER | {"member": FOUNDER["member"] | {"link": {"proxy": "http://a:b@proxy:1"}}}, "the password belongs"),
         (FOUNDER | {"replicaCount": 2}, "a member has one node"),
         (FOUNDER | {"member": {"name": "bank"}}, "member.host: needed"),
         (FOUNDER | {"member": {"host": "bank.example"}}, "set member.name to found a network"),
@@ -82,6 +99,27 @@ def test_release_joins_with_an_invitation_and_restarts_without_it(default_tag: s
     insurer.kubectl("delete", "secret", "invitation")
     insurer.delete_pods(0)
     assert insurer.running(peers=1)["enode"] == node["enode"]
+
+
+@pytest.mark.slow
+def test_newcomer_gets_a_link_and_moves_it_to_one_port(default_tag: str, members: list[Member], tmp_path: Path) -> None:
+    bank, insurer = members
+    certify(authority(tmp_path / "ca"), tmp_path, "bank", days=30)
+    bank.create_secret(
+        "tls", **{"tls.crt": (tmp_path / "bank.pem").read_text(), "tls.key": (tmp_path / "bank.key").read_text()}
+    )
+    founder = {"name": "bank", "link": {"port": 443, "certificateSecret": "tls"}}
+    bank.start(default_tag, founder, network={"name": "ledger", "privateTransactions": True})
+    bank.running(peers=0)
+    insurer.create_secret("invitation", invitation=bank.quorumkit("members", "invite", "insurer"))
+    for link in ({}, {"port": 443}):
+        insurer.start(default_tag, {"invitation": {"existingSecret": "invitation"}, "link": link})
+        if link:
+            insurer.delete_pods(0)
+        insurer.running(peers=1)
+        assert "listens on the link's port" in insurer.kubectl("logs", "insurer-0")
+        bank.quorumkit("console", "--exec", "storage.deploy(7, ['insurer']).address")
+        insurer.quorumkit("check")
 
 
 def trust_service_accounts(vault: Vault, namespace: str) -> None:

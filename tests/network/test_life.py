@@ -2,6 +2,7 @@
 
 QUORUMKIT_LIFE="7 50"                      seed 7, with 50 steps
 QUORUMKIT_LIFE="move:bank restore:bank:0"  these steps, as a failure prints them
+QUORUMKIT_LIFE="links 7 50"                either of these, with members that have links
 QUORUMKIT_LIFE_FROM=COMMIT                 an earlier release, from which the first members upgrade
 """
 
@@ -37,6 +38,8 @@ FOUND = {
 
 def live(folder, text, release=None):
     life, steps = Life(folder, release), text.split()
+    if steps[0] == "links":
+        life.model.has_links, life.script = True, [steps.pop(0)]
     if steps[0].isdecimal():
         random = Random(int(steps[0]))
         steps = (life.model.choose(random) for _ in range(int(steps[1])))
@@ -49,6 +52,11 @@ def live(folder, text, release=None):
         raise
     finally:
         life.end()
+
+
+@pytest.mark.slow
+def test_members_with_links_follow_the_model(tmp_path):
+    live(tmp_path, "links kill_link:bank rotate_past:insurer:carrier move:bank restore:insurer:0 replace:auditor")
 
 
 def test_members_follow_the_model(tmp_path):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import os
 import re
 import shutil
@@ -15,6 +17,7 @@ import pytest
 from quorumkit.engines.base import Binary
 from support import tutorial
 from support.commands import Result
+from support.company_networks import PASSWORD, PROXY_PORT, Companies, is_tls_1_3, streams_in
 from support.networks import TIMEOUT, destroy, eventually, quorumkit
 from support.paths import ROOT
 from support.releases import release_environment
@@ -45,10 +48,50 @@ def test_no_step_names_the_folder_of_another_organisation() -> None:
     assert [step.command for step in steps if re.search(r"\.\./(?!mail/)", step.command)] == []
 
 
-def test_story_of_five_organisations(other_build: Path, tmp_path: Path) -> None:
+def test_story_behind_firewalls_with_a_balancer_and_a_proxy(other_build: Path, tmp_path: Path) -> None:
+    names = ("bank", "insurer", "port", "customs", "shipper")
+    (tmp_path / "mail").mkdir()
+    (password := tmp_path / "password").write_text(PASSWORD)
+    links = {
+        "insurer": {"port": 443, "listen_port": 8443},
+        "port": {"proxy": f"http://ledger@proxy.example:{PROXY_PORT}", "proxy_password_file": str(password)},
+    }
+    changes = {"8443": "443", "127.0.0.12:": "127.0.0.1:", "/opt/geth/geth": str(other_build)}
+    for number, name in enumerate(names, 11):
+        changes[f"127.0.0.{number}"] = f"{name}.example"
+    for name, link in links.items():
+        (tmp_path / f"{name}.yaml").write_text(json.dumps({"member": {"link": link}}))
+        changes[f"--host {name}"] = f"--spec ../{name}.yaml --host {name}"
+    with Companies(tmp_path, [*names, "proxy"]) as companies:
+        companies.connect(behind_proxy="port")
+        companies.add_balancer("insurer", 8443)
+        capture = companies.capture()
+        try:
+            tutorial.follow(*STORY, tmp_path, changes, PAGE, companies.inside)
+            nodes = {name: quorumkit("status", tmp_path / name / "ledger", "--json").json["nodes"][0] for name in names}
+            assert [node["peers"] for node in nodes.values()] == [3, 3, 0, 3, 3]
+            assert [each for node in nodes.values() for each in node["problems"] if "127." in each["text"]] == []
+            assert [name for name in names if name != "port" and "link_" in str(nodes[name]["problems"])] == []
+            secrets = ["-e", PASSWORD, "-e", base64.b64encode(f"ledger:{PASSWORD}".encode())]
+            assert not subprocess.run(
+                ["grep", "-rlF", *secrets, tmp_path / "port"], capture_output=True, check=False
+            ).stdout
+        finally:
+            for ledger in tmp_path.glob("*/ledger"):
+                destroy(ledger)
+        assert companies.refused == 0
+    assert "CONNECT insurer.example:443" in companies.proxy_log.read_text()
+    streams = streams_in(capture)
+    assert sum(map(len, streams)) > 1_000_000
+    assert [stream[:100] for stream in streams if not is_tls_1_3(stream)] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ports", [{}, {" --link-port 8443": "", "port 8443": "ports …"}], ids=["link", "five ports"])
+def test_story_of_five_organisations(other_build: Path, tmp_path: Path, ports: dict[str, str]) -> None:
     (tmp_path / "mail").mkdir()
     try:
-        tutorial.follow(*STORY, tmp_path, {"127.0.0.": f"{SUBNET}.", "/opt/geth/geth": str(other_build)}, PAGE)
+        tutorial.follow(*STORY, tmp_path, ports | {"127.0.0.": f"{SUBNET}.", "/opt/geth/geth": str(other_build)}, PAGE)
         expelled = quorumkit("status", tmp_path / "port/ledger", "--json").json["nodes"][0]
         newcomer = quorumkit("status", tmp_path / "shipper/ledger", "--json").json["nodes"][0]
         assert (expelled["peers"], newcomer["peers"]) == (0, 3)

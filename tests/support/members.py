@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
 
+import psutil
 from ruamel.yaml import YAML
 
 from quorumkit.errors import RpcError
@@ -53,6 +54,12 @@ def running_members(
 def own_status(member: RunningNetwork) -> dict[str, Any]:
     (status,) = member.status().values()
     return status
+
+
+def link_of(member: RunningNetwork) -> psutil.Process:
+    """Returns the link's process, which is a child of the node program, as the client is."""
+    program = psutil.Process(own_status(member)["pid"]).parent()
+    return eventually(lambda: next((each for each in program.children() if "link" in each.cmdline()), None), "the link")
 
 
 def send(member: RunningNetwork, parties: list[RunningNetwork], **fields: str) -> dict[str, Any]:

@@ -38,6 +38,8 @@ SAMPLES: dict[str, Any] = {
     "backup.recipients": [RECIPIENT, RECIPIENT],
     "consensus.empty_block_period": 60,
     "engine.version": "1.13.14",
+    "member.link.proxy": "http://user@other:3128",
+    **{f"member.link.{file}": "/other" for file in ("proxy_password_file", "certificate", "key", "authority")},
     "genesis.accounts": {"addresses": [ACCOUNT]},
     "genesis.accounts.addresses": ["0x" + "bb" * 20],
     "genesis.alloc": {ACCOUNT: 5},

@@ -7,7 +7,7 @@ import re
 import shlex
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -46,8 +46,16 @@ def steps(path: Path, first: str, end: str | None) -> Iterator[Step]:
             yield Step(command, lines, who)
 
 
-def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str], page: Path = PAGE) -> None:
-    """Runs these steps in `folder`, as if in one shell. `replacements` change the commands and their output."""
+def follow(
+    first: str,
+    end: str,
+    folder: Path,
+    replacements: Mapping[str, str],
+    page: Path = PAGE,
+    inside: Callable[[str], list[str]] = lambda who: [],
+) -> None:
+    """Runs these steps in `folder`, as if in one shell. `replacements` change the commands and their output.
+    `inside` returns the words that run a command on somebody's machine."""
     state = folder / "shell"
     state.write_text(f"export PWD={shlex.quote(str(folder))}\n")
     environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
@@ -59,7 +67,7 @@ def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str], 
             command = f"cd {shlex.quote(str(folder / step.who))}; {command}"
         script = f'set -ae; source "$0"; cd "$PWD"; {command}; {{ export -p; declare -f; }} > "$0"'
         done = subprocess.run(
-            ["bash", "-c", script, state],
+            [*inside(step.who), "bash", "-c", script, state],
             env=environment,
             stdin=subprocess.DEVNULL,
             capture_output=True,

@@ -91,6 +91,9 @@ true
 {{/* Ports that only the network's own pods may reach, by name. An invited node learns from the network whether it has a
      transaction manager. */}}
 {{- define "quorumkit.peerPorts" -}}
+{{- if include "quorumkit.linkPort" . -}}
+link: 8443
+{{- else -}}
 p2p: 30303
 exchange: 9546
 {{- range $name, $port := (include "quorumkit.engine" . | fromJson).ports }}
@@ -98,6 +101,7 @@ exchange: 9546
 {{- end }}
 {{- if or (include "quorumkit.hasManager" .) (include "quorumkit.invitation" .) }}
 tm: 9001
+{{- end }}
 {{- end }}
 {{- end -}}
 

@@ -7,6 +7,7 @@
 {{- end -}}
 
 {{- define "quorumkit.checkMember" -}}
+{{- include "quorumkit.checkLink" . -}}
 {{- $member := .Values.member | default dict -}}
 {{- $invitation := include "quorumkit.invitation" . -}}
 {{- if not (include "quorumkit.isMember" .) -}}
@@ -30,6 +31,9 @@
 {{- if include "quorumkit.isMember" . }}
 member:
   host: {{ toJson .Values.member.host }}
+  {{- with include "quorumkit.linkSpec" . }}
+  link: {{ fromYaml . | toJson }}
+  {{- end }}
   {{- with .Values.member.name }}
   name: {{ toJson . }}
 admission: invitation

@@ -82,6 +82,9 @@ spec:
     {{- with include "quorumkit.jwksEgress" . }}
     {{- . | nindent 4 }}
     {{- end }}
+    {{- with include "quorumkit.proxyEgress" . }}
+    {{- . | nindent 4 }}
+    {{- end }}
     {{- with include "quorumkit.keysEgress" . }}
     {{- . | nindent 4 }}
     {{- end }}

@@ -33,7 +33,7 @@ spec:
     statefulset.kubernetes.io/pod-name: {{ $pod }}
   ports:
     {{- range $name, $port := include "quorumkit.peerPorts" $ | fromYaml }}
-    - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}}
+    - {name: {{ $name }}, port: {{ include "quorumkit.linkPort" $ | default $port }}, targetPort: {{ $name }}}
     {{- end }}
 {{- end }}
 {{- end }}

@@ -144,6 +144,11 @@ spec:
               readOnly: true
             - name: tmp
               mountPath: /tmp
+            {{- if include "quorumkit.linkFiles" . }}
+            - name: quorumkit-link
+              mountPath: /etc/quorumkit-link
+              readOnly: true
+            {{- end }}
             {{- if include "quorumkit.tlsSecret" . }}
             # Without a subPath, so that a renewed certificate reaches the running pod.
             - name: rpc-tls
@@ -189,6 +194,13 @@ spec:
         - name: tmp
           emptyDir:
             sizeLimit: 64Mi
+        {{- with include "quorumkit.linkFiles" . }}
+        - name: quorumkit-link
+          projected:
+            defaultMode: 0440
+            sources:
+              {{- trim . | nindent 14 }}
+        {{- end }}
         {{- with include "quorumkit.tlsSecret" . }}
         - name: rpc-tls
           secret:

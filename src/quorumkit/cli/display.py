@@ -277,7 +277,10 @@ def _or_dash(value: Any) -> str:
 
 def show_member(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     """Prints what the other members must reach, if the directory is a member's."""
-    if spec.member and spec.member.host:
+    if spec.member and spec.link.port:
+        behind = f", which must lead to port {spec.link.listen_port} of this machine" if spec.link.listen_port else ""
+        print_line(f"the other members must reach {spec.member.host} at the port {spec.link.port}{behind}")
+    elif spec.member and spec.member.host:
         from quorumkit.platforms.member_ports import member_ports
 
         ports = member_ports(spec, directory.node(f"node{spec.member.ordinal}")).for_members

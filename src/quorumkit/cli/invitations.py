@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from quorumkit.cli.display import show_member, show_started, statuses_json
-from quorumkit.cli.options import Seconds, json_option, nodes_argument, nodes_option, refuse_unused
+from quorumkit.cli.options import Seconds, WholeRange, json_option, nodes_argument, nodes_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
 from quorumkit.model.directory import NetworkDirectory
@@ -128,6 +128,13 @@ def revoke(nodes: OpenNetwork, which: str, as_json: bool) -> None:
     "member__host",
     metavar="HOST",
     help="The address or host name at which the other members reach this machine. Only a returning member omits it.",
+)
+@click.option(
+    "--link-port",
+    "member__link__port",
+    type=WholeRange(0, 65535),
+    metavar="PORT",
+    help="One port with TLS for all traffic between members; 0 for five ports.  [default: as the inviter]",
 )
 @click.option("--runtime", type=click.Choice(["process", "compose"]), help="Where the node runs.  [default: process]")
 @click.option(

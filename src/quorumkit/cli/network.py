@@ -363,6 +363,10 @@ def up(
     if needed and (restart or _confirm_restart(needed, as_json=as_json)):
         restart = True
         check_certificates(network.directory, spec, needed.nodes)
+        if spec.member and spec.member.link:
+            from quorumkit.operations.lifecycle.link import check_restart
+
+            asyncio.run(check_restart(network))
         with ProgressLine(quiet=as_json) as progress:
             if needed.at_once:
                 asyncio.run(network.platform.stop(None, progress))

@@ -337,6 +337,13 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 help="With --member: the address or host name at which the other members reach this machine.",
             ),
             click.option(
+                "--link-port",
+                "member__link__port",
+                type=WholeRange(1, 65535),
+                metavar="PORT",
+                help="With --member: one port with TLS for all traffic between members, in place of five.",
+            ),
+            click.option(
                 "--engine",
                 "engine__kind",
                 type=ENGINE,

@@ -6,6 +6,9 @@ import asyncio
 import contextlib
 from collections.abc import Collection
 
+from quorumkit.errors import QuorumkitError
+from quorumkit.membership.http_api import ProxyError, UnreachableError
+from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.messages import Document
 from quorumkit.membership.names import Resolver
 
@@ -14,7 +17,7 @@ _TIMEOUT = 3.0  # seconds
 
 def ports_of(document: Document) -> set[int]:
     """Returns the ports that the other members must reach."""
-    return {*unwatched_ports_of(document), document.p2p_port, *document.ports.values()}
+    return {*document.all_ports.values()}
 
 
 def unwatched_ports_of(document: Document) -> set[int]:
@@ -23,9 +26,15 @@ def unwatched_ports_of(document: Document) -> set[int]:
     return {document.exchange_port, *([document.tm.port] if document.tm else [])}
 
 
-async def try_ports(document: Document, asked: Collection[str], resolver: Resolver) -> dict[str, bool]:
+async def try_ports(
+    local: LocalNode, document: Document, asked: Collection[str], resolver: Resolver
+) -> dict[str, bool]:
     """Returns whether each port takes connections. Tries only the host and the ports in the member's signed document,
     to which this node connects anyway."""
+    if document.has_link:
+        return await _try_link(local, document)
+    if local.own.document.has_link:  # the member dials this node's link, so this node needs none of its ports
+        return {}
 
     async def is_open(port: str) -> bool:
         with contextlib.suppress(TimeoutError):
@@ -39,3 +48,17 @@ async def try_ports(document: Document, asked: Collection[str], resolver: Resolv
 
     ports = sorted({*map(str, ports_of(document))}.intersection(asked))
     return dict(zip(ports, await asyncio.gather(*map(is_open, ports)), strict=True))
+
+
+async def _try_link(local: LocalNode, document: Document) -> dict[str, bool]:
+    """Sends a whole request, as a balancer takes a connection even if nothing is behind it."""
+    try:
+        async with asyncio.timeout(_TIMEOUT):
+            await local.pull(document.ordinal, "documents", at=document.exchange)
+    except ProxyError:  # this node's own problem
+        return {}
+    except (UnreachableError, TimeoutError):
+        return {str(document.exchange_port): False}
+    except QuorumkitError:
+        pass  # a refusal has passed the port too
+    return {str(document.exchange_port): True}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import hashlib
 import json
 import time
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from quorumkit.engines.node_files import render_genesis
-from quorumkit.errors import NodeError, QuorumkitError
+from quorumkit.errors import NodeError, QuorumkitError, UsageError
 from quorumkit.membership.agreement import Agreement, Genesis
 from quorumkit.membership.approval import Replacement, replace
 from quorumkit.membership.collect import DocumentCollector
@@ -24,11 +25,15 @@ from quorumkit.membership.connect_back import try_ports
 from quorumkit.membership.http_api import ExchangeClient, ExchangeServer
 from quorumkit.membership.invitations import Invitation, parse_invitation
 from quorumkit.membership.inviting import Inviter
+from quorumkit.membership.link import Link, find_program
+from quorumkit.membership.link_access import read_access
+from quorumkit.membership.link_switch import check_switch
 from quorumkit.membership.local_node import ErrorReports, LocalNode, LoggedErrors, own_identity
 from quorumkit.membership.maintain import ClientRunner, MembershipUpdater, RefreshSeats
 from quorumkit.membership.membership import UNKNOWN_ADDRESS, Membership
 from quorumkit.membership.messages import (
     CONNECT_BACK_TERM,
+    LINKS_TERM,
     WELCOMES_TERM,
     Commitment,
     Document,
@@ -59,8 +64,10 @@ from quorumkit.model.node_keys import (
 )
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.problems import Problem, ProblemList
+from quorumkit.model.roster import Roster
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import chain_id_too_large
+from quorumkit.node.link import EXCHANGE_SOCKET, LinkProcess, new_socket
 from quorumkit.node.log import ErrorReporter, restart_on_error
 from quorumkit.node.roster import LiveRoster
 from quorumkit.node.sealing import wait_for_seal
@@ -97,6 +104,7 @@ class Exchange:
         reporter: ErrorReports | None = None,
         clock: Callable[[], float] = time.time,
         roster: LiveRoster | None = None,
+        link: LinkProcess | None = None,
     ) -> None:
         """`set_waiting` receives a text that says what the node waits for. `files_changed` is called when the node's
         files were written again. `client` runs the node's client; it is None in measurements, which have no client.
@@ -107,6 +115,10 @@ class Exchange:
         """
         if locked := ExchangeStore(directory).locked_nodes():
             settings = settings.as_agreed(locked)
+        elif settings.link_port and settings.spec.nodes.total > 1:
+            raise UsageError(
+                "member.link.port: not before the nodes have agreed on the genesis", hint="set it afterwards"
+            )
         else:  # only warnings, as the node may join an existing network with these settings
             for problem in filter(
                 None, [chain_id_too_large(settings.spec.chain_id), *settings.spec.genesis.mistyped_accounts]
@@ -125,7 +137,9 @@ class Exchange:
         resolver = Resolver(settings.hosts_file)
         self._server_tls = settings.tls.server() if settings.tls else None
         client_tls = settings.tls.client() if settings.tls else None
-        self.client = ExchangeClient(keys, resolver, tls=client_tls, clock=clock)
+        self.client = ExchangeClient(
+            keys, resolver, tls=client_tls, clock=clock, access=read_access(settings.spec.link)
+        )
         self.roster = roster or LiveRoster(NodeStatus(node_name(settings.ordinal)), ProblemList())
         self._local = LocalNode(
             settings,
@@ -138,7 +152,9 @@ class Exchange:
             roster=self.roster,
         )
         self._server = ExchangeServer(keys, self, clock=clock)
-        self._file_updater = NodeFileUpdater(self._local, resolver, files_changed=files_changed)
+        self.link = Link(self._local, resolver, link)
+        self._local.way_to, self._server.host_behind = self.link.way_to, self.link.host_behind
+        self._file_updater = NodeFileUpdater(self._local, resolver, self.link, files_changed=files_changed)
         self._collector: DocumentCollector | None = None
         self._updater: MembershipUpdater | None = None
         self._inviter: Inviter | None = None
@@ -179,10 +195,13 @@ class Exchange:
         if self._returned is not None:
             local.store.write_members(self._returned)
             self._returned = None
-        self._start_from_disk(identity)
         try:
-            async with self._server.listening(self._settings.bind, self._server_tls) as self.port:
-                local.log("INFO", f"exchange of {local.name} listens on {self._settings.bind.host}:{self.port}")
+            await self._start_with_or_without_link(identity)
+            bind = new_socket(self._directory / EXCHANGE_SOCKET) if local.settings.link_port else self._settings.bind
+            async with self._server.listening(bind, self._server_tls) as self.port:
+                await self.link.start()
+                where = f"{self._settings.bind.host}:{self.port}" if self.port else "the link's port"
+                local.log("INFO", f"exchange of {local.name} listens on {where}")
                 if self._updater is None:
                     self._updater = await self._until_locked()
                 elif not self._updater.is_member:
@@ -191,9 +210,42 @@ class Exchange:
                 self._inviter = self._server.invited = Inviter(local, self._updater, self._secret)
                 later = await self._updater.run(self.locked)
             self.locked.clear()
+            await self.link.follow(Roster())
             await stand_aside(local, later, local.restart_client)
         finally:
             await self.client.close()
+
+    async def _start_with_or_without_link(self, identity: PublicIdentity) -> None:
+        """Starts from the disk. A node that is to switch to a link keeps its ports if that would cut off a member. It
+        decides that only while its client waits, as the client's addresses change."""
+        local, known = self._local, self._local.store.read_documents() if self._settings.link_port else ()
+        before = next((each for each in known if each.ordinal == local.ordinal and not each.has_link), None)
+        if before is not None and not self.locked.is_set():
+            local.settings = dataclasses.replace(self._settings, link_port=None)
+            self._start_from_disk(identity)
+            try:
+                await check_switch(local, self._members.membership)
+            except NodeError as error:
+                remedy = f"{error.hint}; then run `quorumkit down` and `quorumkit up`, or delete its pod"
+                problem = Problem("link_refused", f"it keeps its five ports, as {error.message}", remedy)
+                self.roster.problems.set("link_refused", [problem])
+                local.log("ERROR", str(problem))
+                return
+            self.roster.problems.set("link_refused", [])
+            local.store.write_direct_ports(before.all_ports)
+            local.settings = self._settings
+        self._start_from_disk(identity)
+
+    async def check_link(self) -> list[int]:
+        """Checks that this node may restart with a link, and returns the ports on which it listens for members now.
+
+        Raises:
+            NodeError: see `check_switch`.
+        """
+        if port := self._local.settings.link_port:
+            return [self._settings.spec.link.listen_port or port]
+        await check_switch(self._local, self._members.membership)
+        return [*self._local.own.document.all_ports.values()]
 
     def _report_seal(self, text: str) -> None:
         self._local.log("WARN", f"{self._local.name} is {text}")
@@ -311,7 +363,8 @@ class Exchange:
         local, agreement = self._local, self._local.agreement
         verified = local.verified(request.sender, source)
         sender = verified.document.ordinal
-        source = f"{node_name(sender)} at {source}"
+        # Behind a link, the caller's address is often that of a proxy or a balancer.
+        source = f"{node_name(sender)} at {verified.document.host if local.settings.link_port else source}"
         if request.to != local.ordinal:
             raise MemberRefusal(
                 "misdirected", f"{source}: the request is for {node_name(request.to)}, but this is {local.name}"
@@ -370,8 +423,10 @@ class Exchange:
             if request.terms[WELCOMES_TERM] != membership.welcomes.digest:
                 newer["welcomes"] = membership.welcomes.signed
                 updater.sync_soon(sender.ordinal)
+        if LINKS_TERM in request.terms:
+            newer["links"] = self._settings.tls is None
         if (ports := request.terms.get(CONNECT_BACK_TERM)) and membership.is_established(sender.ordinal):
-            newer["open_ports"] = await try_ports(sender, str(ports).split(","), self._resolver)
+            newer["open_ports"] = await try_ports(self._local, sender, str(ports).split(","), self._resolver)
         return newer
 
     async def state(self, request: StateRequest) -> StateAnswer:
@@ -548,6 +603,7 @@ class IdentityExchange:
             refresh_seats=SeatReader(node, CHAIN_TIMEOUT).refresh,
             reporter=node.reporter,
             roster=node.roster,
+            link=node.link_process(lambda client: find_program(settings.spec, client)),
         )
         self._exchange, self._reporter = exchange, node.reporter
         node.gate = exchange
@@ -562,7 +618,8 @@ class IdentityExchange:
         node.status.name, node.status.ordinal = node_name(settings.ordinal), settings.ordinal
         node.network = settings.spec.name
         node.further_names = frozenset([settings.host, *settings.rpc_names])
-        node.certificate = settings.tls.certificate if settings.tls else None
+        certificate = settings.tls.certificate if settings.tls else settings.spec.link.certificate
+        node.certificate = Path(certificate) if certificate else None
 
     def methods(self, node_of: Callable[[str], Node]) -> Methods:
         exchange = self._exchange
@@ -581,12 +638,14 @@ class IdentityExchange:
             "node_invite_back": lambda name, member, seconds: exchange.inviter.invite(member, seconds, returns=True),
             "node_come_back": lambda name, text: exchange.come_back(parse_invitation(text, "the invitation")),
             "node_connect_back": lambda name: exchange.connect_back(),
+            "node_check_link": lambda name: exchange.check_link(),
             "node_invitations": lambda name: exchange.inviter.list_all(),
             "node_revoke": lambda name, which: exchange.inviter.revoke(which),
         }
 
     async def run(self) -> None:
-        await run_until_first_exit(keep_exchanging(self._exchange, self._reporter), self._follow_invitation())
+        link = restart_on_error(self._exchange.link.run, "the supervision of its link", self._reporter)
+        await run_until_first_exit(keep_exchanging(self._exchange, self._reporter), self._follow_invitation(), link)
 
     async def _follow_invitation(self) -> None:
         """Uses an invitation for a returning member as soon as it is in the node's invitation file, such as a mounted

@@ -10,6 +10,7 @@ import socket
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable
+from dataclasses import asdict
 from typing import Any, Protocol
 
 import aiohttp
@@ -18,6 +19,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from pydantic import BaseModel, ValidationError
 
 from quorumkit.errors import PortError, QuorumkitError
+from quorumkit.membership.link_access import LinkAccess
 from quorumkit.membership.messages import (
     JOIN_PATH,
     MAX_WAIT,
@@ -26,6 +28,7 @@ from quorumkit.membership.messages import (
     ErrorAnswer,
     JoinAnswer,
     JoinRequest,
+    LinkEndpoint,
     Model,
     PullAnswer,
     PullRequest,
@@ -64,6 +67,10 @@ class UnreachableError(QuorumkitError):
     """A node did not answer. The message is short, because it is shown in a list of missing nodes."""
 
 
+class ProxyError(UnreachableError):
+    """This member's own proxy did not try to reach the node."""
+
+
 class RefusedError(QuorumkitError):
     """The other node refused a request."""
 
@@ -84,7 +91,9 @@ class ExchangeClient:
         *,
         tls: ssl.SSLContext | None = None,
         clock: Callable[[], float] = time.time,
+        access: LinkAccess | None = None,
     ) -> None:
+        self.access = access or LinkAccess()
         self._keys = keys
         self._keys_of: dict[Endpoint, JoinKeys] = {}
         """Keys of the nodes whose join secret was saved with another encoding."""
@@ -95,8 +104,8 @@ class ExchangeClient:
         self.requests = 0
         """Number of requests sent."""
 
-    async def pull(self, to: Endpoint, request: PullRequest) -> PullAnswer:
-        """Sends one request and returns the answer.
+    async def pull(self, to: Endpoint, request: PullRequest, *, through: Endpoint | None = None) -> PullAnswer:
+        """Sends one request and returns the answer. `through` is a local address that leads to the same node.
 
         Raises:
             UnreachableError: there was no answer.
@@ -105,12 +114,12 @@ class ExchangeClient:
         """
         keys = self._keys_of.pop(to, self._keys)
         try:
-            answer = await self._post(to, PULL_PATH, request, PullAnswer, keys, wait=request.wait)
+            answer = await self._post(to, PULL_PATH, request, PullAnswer, keys, wait=request.wait, through=through)
         except RefusedError as error:
             if error.code != "wrong_secret" or keys.as_text is None:
                 raise
             keys = keys.as_text
-            answer = await self._post(to, PULL_PATH, request, PullAnswer, keys, wait=request.wait)
+            answer = await self._post(to, PULL_PATH, request, PullAnswer, keys, wait=request.wait, through=through)
         if keys is not self._keys:
             self._keys_of[to] = keys
         return answer
@@ -124,30 +133,33 @@ class ExchangeClient:
         return await self._post(to, STATE_PATH, request, StateAnswer, self._keys_of.get(to, self._keys), wait=MAX_WAIT)
 
     async def _post(
-        self, to: Endpoint, path: str, request: BaseModel, kind: type[Model], keys: JoinKeys, *, wait: float
+        self,
+        to: Endpoint,
+        path: str,
+        request: BaseModel,
+        kind: type[Model],
+        keys: JoinKeys,
+        *,
+        wait: float,
+        through: Endpoint | None = None,
     ) -> Model:
-        scheme = "https" if self._tls else "http"
+        route = self._route(through or to)
+        url = f"{'https' if self._tls or route else 'http'}://{through or to}{path}"
         header, body, nonce = seal_request(keys, "POST", path, to_wire(request), now=self._clock())
         headers = {"Authorization": header, "Content-Type": CONTENT_TYPE}
         timeout = aiohttp.ClientTimeout(total=wait + ANSWER_TIMEOUT, sock_connect=CONNECT_TIMEOUT)
         self.requests += 1
         try:
             async with self._connected().post(
-                f"{scheme}://{to}{path}", data=body, headers=headers, timeout=timeout, allow_redirects=False
+                url, data=body, headers=headers, timeout=timeout, allow_redirects=False, **route
             ) as response:
                 proof = response.headers.get(ANSWER_HEADER)
                 answer = await _bounded(response, str(to))
                 status = response.status
-        except TimeoutError:
-            raise UnreachableError("no answer in time") from None
-        except aiohttp.ClientConnectorDNSError:
-            raise UnreachableError("name not found") from None
-        except aiohttp.ClientConnectorCertificateError as error:
-            raise UnreachableError(one_line(f"certificate not accepted: {error.certificate_error}")) from None
         except Refusal:
             raise
         except (aiohttp.ClientError, OSError) as error:
-            raise UnreachableError(_reason(error)) from None
+            raise _unreachable(error, self.access.proxy if route else None) from None
         except Exception as error:
             # The answer caused an error that aiohttp does not handle, so it cannot be used.
             raise UnreachableError(one_line(f"invalid HTTP response ({type(error).__name__})")) from None
@@ -162,6 +174,14 @@ class ExchangeClient:
         if self._session is not None:
             await self._session.close()
             self._session = None
+
+    def _route(self, to: Endpoint) -> dict[str, Any]:
+        """Returns aiohttp's options for a request to a link's port; none for other ports."""
+        access = self.access
+        if not isinstance(to, LinkEndpoint):
+            return {}
+        login = {"Proxy-Authorization": access.proxy_authorization} if access.proxy_authorization else None
+        return {"ssl": access.tls, "proxy": access.proxy and f"http://{access.proxy}", "proxy_headers": login}
 
     def _connected(self) -> aiohttp.ClientSession:
         if self._session is None:
@@ -231,8 +251,31 @@ def _refusal(content: bytes, source: str, *, authentic: bool) -> QuorumkitError:
     return RefusedError(one_line(answer.error), one_line(answer.message), hint=hint, authentic=authentic)
 
 
+def _unreachable(error: Exception, proxy: Endpoint | None) -> UnreachableError:
+    """Never quotes a proxy, as its error page may repeat the password."""
+    match error:
+        case aiohttp.ClientHttpProxyError(status=status) if status >= 500:
+            return UnreachableError(f"the proxy {proxy} cannot reach it (status {status})")
+        case aiohttp.ClientHttpProxyError(status=status):
+            what = "requires another user or password" if status in (401, 407) else "refuses the connection"
+            return ProxyError(f"the proxy {proxy} {what} (status {status})")
+        case aiohttp.ClientProxyConnectionError() | aiohttp.ClientConnectorDNSError() if proxy:
+            return ProxyError(f"the proxy {proxy} cannot be reached ({_reason(error)})")
+        case aiohttp.ClientResponseError() | aiohttp.ServerDisconnectedError() if proxy:
+            return UnreachableError(f"no valid answer through the proxy {proxy}")
+        case aiohttp.ClientConnectorCertificateError():
+            return UnreachableError(one_line(f"certificate not accepted: {error.certificate_error}"))
+    return UnreachableError(_reason(error))
+
+
 def _reason(error: Any) -> str:
     """Describes a connection error briefly, on one line: the text may come from the server."""
+    if isinstance(error, TimeoutError):
+        return "no answer in time"
+    if isinstance(error, aiohttp.ClientConnectorDNSError):
+        return "name not found"
+    if isinstance(cause := getattr(error, "os_error", None), ssl.SSLError):  # its number is not the system's
+        return f"the handshake of TLS 1.3 fails ({str(cause.reason).replace('_', ' ').lower()})"
     number = None if isinstance(error, aiohttp.ClientResponseError) else getattr(error, "errno", None)
     inner = getattr(getattr(error, "os_error", None), "errno", None) or number
     return one_line(os.strerror(inner) if inner else str(error) or type(error).__name__, max_length=120).lower()
@@ -310,10 +353,12 @@ class ExchangeServer:
         self._guard: LimitedServer
         self.invited: JoinHandler | None = None
         """Set once this node can redeem invitations."""
+        self.host_behind: Callable[[str], str] = lambda address: address
+        """See `Link.host_behind`."""
 
     @contextlib.asynccontextmanager
-    async def listening(self, bind: Endpoint, tls: ssl.SSLContext | None = None) -> AsyncIterator[int]:
-        """Serves requests inside the `with` block. Yields the port.
+    async def listening(self, bind: Endpoint | socket.socket, tls: ssl.SSLContext | None = None) -> AsyncIterator[int]:
+        """Serves requests inside the `with` block, at an address or on the link's unix socket. Yields the port.
 
         Raises:
             PortError: the server cannot listen on this address.
@@ -323,8 +368,9 @@ class ExchangeServer:
         )
         self._guard = LimitedServer(self._handle, bounds)
         async with contextlib.AsyncExitStack() as stack:
+            where: dict[str, Any] = asdict(bind) if isinstance(bind, Endpoint) else {"sock": stack.enter_context(bind)}
             try:
-                port = await stack.enter_async_context(self._guard.listening(host=bind.host, port=bind.port, tls=tls))
+                port = await stack.enter_async_context(self._guard.listening(**where, tls=tls))
             except OSError as error:
                 raise PortError(
                     f"exchange: {bind}: {error.strerror or error}",
@@ -333,7 +379,11 @@ class ExchangeServer:
             yield port
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        source = request.remote or "?"
+        caller = request.get_extra_info("peername")
+        if isinstance(caller, bytes):  # the link names its end of the socket after the caller
+            source = caller.rpartition(b" ")[2].decode()
+        else:
+            source = self.host_behind(request.remote or "?")
         try:
             return await self._accept(request, source)
         except Refusal as refusal:

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 from pydantic import Field
 
 from quorumkit.errors import UsageError
-from quorumkit.membership.messages import Digest, EnodeKey, Port
+from quorumkit.membership.messages import Digest, EnodeKey, LinkEndpoint, Port
 from quorumkit.model.membership_spec import Host, MemberName
 from quorumkit.model.rules import format_time
 from quorumkit.model.values import StrictModel
@@ -39,10 +39,13 @@ class Invitation(StrictModel):
     """Whether the issuer's exchange requires a certificate."""
     returns: bool = False
     """Whether it is for a member that has its node, but cannot find the network; see `returning`."""
+    link: bool | None = None
+    """Whether the issuer has a link; None if no member has one. Earlier releases refuse this field, and so stay out of
+    a network in which they could not reach everybody."""
 
     @property
     def endpoint(self) -> Endpoint:
-        return Endpoint(self.host, self.port)
+        return (LinkEndpoint if self.link else Endpoint)(self.host, self.port)
 
     @property
     def keys(self) -> JoinKeys:

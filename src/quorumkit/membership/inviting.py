@@ -79,11 +79,12 @@ class Inviter:
             name=name,
             secret=issued.secret,
             host=settings.host,
-            port=settings.bind.port,
+            port=local.own.document.exchange_port,
             issuer=local.own.document.enode_key,
             genesis=self._membership.lock.genesis,
             tls=settings.tls is not None,
             returns=returns,
+            link=local.own.document.has_link if self._membership.has_links else None,
         )
         local.log("INFO", f"invited {name} until {format_time(issued.expires)} (invitation {issued.id})")
         return issued.to_json(self._now) | {"invitation": invitation.text, "address": str(invitation.endpoint)}
@@ -212,11 +213,12 @@ class Inviter:
             raise MemberRefusal("ordinal_taken", f"{source}: {issued.name} must be {node_name(ordinal)} now")
         if issued.replaces:
             old, new = membership.current[ordinal].document, verified.document
-            if (old.host, old.exchange_port) != (new.host, new.exchange_port):
+            if old.exchange != new.exchange:
+                port = "--link-port" if old.has_link else "ports.exchange" + " (and --link-port 0)" * new.has_link
                 raise MemberRefusal(
                     "invitation",
                     f"the validators look for {issued.name}'s new node at {old.host}, port {old.exchange_port}: join "
-                    "with that host and ports.exchange, and change them once the node is approved",
+                    f"with that host and {port}, and change them once the node is approved",
                 )
         else:
             welcome = sign_welcome(local, membership, ordinal, key, issued.name)

@@ -15,16 +15,20 @@ from quorumkit.membership.asking import SAME_VERSION, OrdinalTakenError, ask
 from quorumkit.membership.exchange import derive_genesis
 from quorumkit.membership.http_api import ExchangeClient, UnreachableError
 from quorumkit.membership.invitations import PREFIX, Invitation, parse_invitation
+from quorumkit.membership.link_access import read_access
 from quorumkit.membership.local_node import own_identity, signed_document
 from quorumkit.membership.membership import Membership
 from quorumkit.membership.messages import LATEST_REVISION, JoinRequest
 from quorumkit.membership.names import Resolver
 from quorumkit.membership.options import settings_of, tls_of
 from quorumkit.membership.settings import ExchangeSettings, TlsFiles
+from quorumkit.membership.shared_settings import spec_before_joining
 from quorumkit.membership.store import MALFORMED, ExchangeStore, Joined, add_members, lock_in
 from quorumkit.membership.timeouts import new_backoff
+from quorumkit.model.link_spec import LinkSpec
 from quorumkit.model.node_keys import NODEKEY, load_identity
 from quorumkit.model.node_record import RECORD_NAME
+from quorumkit.model.spec_file import load_spec
 from quorumkit.node.sealing import seal_node
 from quorumkit.util.files import private_directory
 from quorumkit.util.text import read_stdin, read_text
@@ -40,6 +44,7 @@ async def redeem(
     *,
     tls: TlsFiles | None = None,
     hosts_file: Path | None = None,
+    link: LinkSpec | None = None,
 ) -> Joined:
     """Makes the node in `directory` a member, and writes all that it needs for its start. `settings_for` combines the
     network's settings with the node's own; if it raises an error, the invitation stays unused. After an interruption,
@@ -55,7 +60,13 @@ async def redeem(
             f"the exchange at {invitation.endpoint} requires a certificate",
             hint="start the node with `quorumkit node run --invitation-file`, and --tls-cert, --tls-key and --tls-ca",
         )
-    client = ExchangeClient(invitation.keys, Resolver(hosts_file), tls=tls.client() if tls else None)
+    if link and link.port and invitation.link is None:
+        raise UsageError(
+            "member.link.port: no member of this network has a link yet, and some may be unable to dial one",
+            hint="ask for an invitation from a validator that has switched to a link; or join without, and switch then",
+        )
+    access = read_access(link) if link else None
+    client = ExchangeClient(invitation.keys, Resolver(hosts_file), tls=tls.client() if tls else None, access=access)
     try:
         for _ in range(_ATTEMPTS - 1):
             with contextlib.suppress(OrdinalTakenError):
@@ -85,10 +96,10 @@ def invited_settings(
         raise UsageError(f"{directory}: this node is in a network already", hint="use an empty directory")
     while joined is None:
         invitation = read_invitation(options["invitation_file"])
+        file, tls, hosts = options["spec"], tls_of(options), options["hosts_file"]
+        link = spec_before_joining(load_spec(file), {}, source=str(file)).link if file else None
         try:
-            joined = asyncio.run(
-                redeem(invitation, directory, settings_for, tls=tls_of(options), hosts_file=options["hosts_file"])
-            )
+            joined = asyncio.run(redeem(invitation, directory, settings_for, tls=tls, hosts_file=hosts, link=link))
         except (UnreachableError, KeyServiceError) as error:
             if error.message != reported:
                 log(f"{(reported := error.message)}; trying again")
@@ -119,7 +130,7 @@ async def _attempt(
 ) -> Joined:
     key = load_identity(directory).enode_key if (directory / NODEKEY).exists() else None
     offer = await ask(client, invitation, JoinRequest(enode_key=key))
-    joined = Joined(offer.name, offer.ordinal, offer.spec, offer.replaces)
+    joined = Joined(offer.name, offer.ordinal, offer.spec, offer.replaces, bool(invitation.link))
     settings = settings_for(joined)
     spec = settings.spec
     seal_node(directory, spec.keys)

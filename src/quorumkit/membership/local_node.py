@@ -19,6 +19,7 @@ from quorumkit.membership.membership import Membership
 from quorumkit.membership.messages import (
     AHEAD,
     CONNECT_BACK_TERM,
+    LINKS_TERM,
     MAX_NODES,
     WELCOMES_TERM,
     Document,
@@ -82,6 +83,8 @@ class LocalNode:
         self.client_run: Callable[[], object] = lambda: None
         """Returns a value that is different for each start of the node's parts; None unless all of them listen."""
         self.restart_client: Callable[[str], None] = lambda reason: None
+        self.way_to: Callable[[int], Endpoint | None] = lambda ordinal: None
+        """See `Link.way_to`."""
         self.roster = roster
         self.contacts = Contacts(roster, self.label, directory)
         self.settings = settings
@@ -157,7 +160,7 @@ class LocalNode:
         """
         self.keep_date()
         genesis, members = self.agreement.genesis, self.membership
-        welcomes = {WELCOMES_TERM: members.welcomes.digest} if members and stage == "members" else {}
+        welcomes = {WELCOMES_TERM: members.welcomes.digest, LINKS_TERM: "1"} if members and stage == "members" else {}
         ports = {CONNECT_BACK_TERM: ",".join(map(str, connect_back))} if connect_back else {}
         request = PullRequest(
             sender=self.own.signed,
@@ -173,6 +176,10 @@ class LocalNode:
         endpoint = at or self.endpoint(ordinal)
         if endpoint is None:
             raise UnreachableError("it is not in the peer list")
+        # The other requests ask who answers at an address, which need not be the node that the link knows.
+        if stage == "members" and at is None and (way := self.way_to(ordinal)):
+            with contextlib.suppress(UnreachableError):
+                return await self.client.pull(endpoint, request, through=way)
         try:
             return await self.client.pull(endpoint, request)
         except RefusedError as error:
@@ -186,10 +193,8 @@ class LocalNode:
         invited node is in no list."""
         members = self.membership
         listed = None if members and members.is_invited(ordinal) else self.settings.names.endpoint(ordinal)
-        if listed is None and members and ordinal in members.current:
-            document = members.current[ordinal].document
-            return Endpoint(document.host, document.exchange_port)
-        return listed
+        known = members.current.get(ordinal) if members else None
+        return known.document.exchange if known and (listed is None or known.document.has_link) else listed
 
     def sign_document(self, identity: PublicIdentity) -> None:
         """Signs the node's document."""
@@ -339,23 +344,23 @@ def signed_document(
     generation: int | None = None,
 ) -> VerifiedDocument:
     """Signs the document of the node in this directory; with `proofs`, it proves that it owns its further keys."""
-    further = settings.spec.engine_profile.further_keys
+    further, link = settings.spec.engine_profile.further_keys, settings.link_port
     document = Document(
         ordinal=settings.ordinal,
         revision=revision,
         host=settings.host,
-        p2p_port=settings.p2p_port,
-        exchange_port=settings.bind.port,
+        p2p_port=link or settings.p2p_port,
+        exchange_port=link or settings.bind.port,
         enode_key=identity.enode_key,
         account=identity.account,
         tm_key=identity.tm_key,
         further_keys=dict(identity.further_keys) or None,
         key_proofs=dict(further.prove(directory, key_message(identity.enode_key))) if further and proofs else None,
-        tm_url=tm_url(Endpoint(settings.host, settings.tm_bind.port)) if settings.tm_bind else None,
+        tm_url=tm_url(Endpoint(settings.host, link or settings.tm_bind.port)) if settings.tm_bind else None,
         generation=generation,
         chain_id=settings.spec.chain_id,
         spec=digest_of(shared_settings(settings.spec)),
-        **fields_of_ports(settings.ports),
+        **fields_of_ports({name: link or port for name, port in settings.ports.items()}),
     )
     return VerifiedDocument(document, sign(document, _nodekey(directory)))
 

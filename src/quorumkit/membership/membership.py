@@ -101,6 +101,11 @@ class Membership:
         return bool(self.welcomes.signed) or self.digest != Membership(self.lock).digest
 
     @property
+    def has_links(self) -> bool:
+        """Whether a member listens on a link, so that all others must be able to dial one."""
+        return any(each.document.has_link for ordinal, each in self.current.items() if ordinal not in self.expelled)
+
+    @property
     def next_ordinal(self) -> int:
         """The ordinal for the next invited node."""
         return max({*self.current, *self._established}) + 1

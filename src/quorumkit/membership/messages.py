@@ -94,8 +94,15 @@ CONNECT_BACK_TERM = "connect_back"
 """Entry of a request's `terms` with ports of the sender, separated by commas, to which the other node should
 connect."""
 
+LINKS_TERM = "links"
+"""Entry of a request's `terms` which tells that the sender can read the answer's field `links`."""
+
 AHEAD = 60_000
 """Maximum time, in milliseconds, that a revision may be ahead of the reader's clock."""
+
+
+class LinkEndpoint(Endpoint):
+    """The address of a member's link, which serves the exchange over TLS."""
 
 
 class _Part(StrictModel):
@@ -148,6 +155,21 @@ class Document(_Part):
         """Ports that the client needs besides those for peers and JSON-RPC, by name (`Engine.ports`)."""
         own = {name: getattr(self, field) for name, field in PORT_FIELDS.items()}
         return {name: port for name, port in own.items() if port is not None} | (self.further_ports or {})
+
+    @property
+    def all_ports(self) -> dict[str, int]:
+        """All ports that the other members must reach, by their names in the spec."""
+        manager = {"tm": self.tm.port} if self.tm else {}
+        return {"exchange": self.exchange_port, "p2p": self.p2p_port, **self.ports, **manager}
+
+    @property
+    def has_link(self) -> bool:
+        """Whether all services are behind one link. Equal ports say so, as earlier releases refuse new fields."""
+        return bool(self.further_ports) and {self.p2p_port, *self.ports.values()} == {self.exchange_port}
+
+    @property
+    def exchange(self) -> Endpoint:
+        return (LinkEndpoint if self.has_link else Endpoint)(self.host, self.exchange_port)
 
     @property
     def addresses(self) -> tuple[object, ...]:
@@ -277,6 +299,20 @@ class Welcome(_Part):
     """Enode key of the signer."""
 
 
+class LinkCredential(_Part):
+    """A node's statement that its link's key speaks for it. Only links read it; see rpc/internal/link/hello.go."""
+
+    SIGNED_AS: ClassVar[str] = "link credential 1"
+
+    genesis: str
+    enode_key: EnodeKey
+    link_key: str
+    """An Ed25519 public key, in base64."""
+    revision: Revision
+    expires: int
+    """In seconds since 1970."""
+
+
 class Signed(_Part):
     """A text and the signature over it."""
 
@@ -284,7 +320,7 @@ class Signed(_Part):
     signature: str = Field(max_length=150, pattern=r"^[0-9a-f]+$")
 
 
-SignedPart = Document | Commitment | Admission | LegacyAdmission | Welcome
+SignedPart = Document | Commitment | Admission | LegacyAdmission | Welcome | LinkCredential
 Part = TypeVar("Part", Document, Commitment, Admission, Rotation, LegacyAdmission, Welcome)
 
 
@@ -365,6 +401,8 @@ class PullAnswer(_Part):
     """Whether this node understands rotations and generations of keys."""
     open_ports: dict[Annotated[str, Field(max_length=5)], bool] = Field(default={}, max_length=20)
     """Whether this node could connect to each port in `CONNECT_BACK_TERM`."""
+    links: bool = False
+    """Whether this node can dial a link. It needs `LINKS_TERM`."""
 
 
 class JoinRequest(_Part):
@@ -426,7 +464,7 @@ class ErrorAnswer(BaseModel):
 
 def to_wire(message: BaseModel) -> bytes:
     """Returns a request or an answer as JSON, without the unused fields that earlier releases would refuse."""
-    newer = ("welcome", "welcomes", "validators", "redeeming", "rotations", "open_ports")
+    newer = ("welcome", "welcomes", "validators", "redeeming", "rotations", "open_ports", "links")
     return message.model_dump_json(exclude={name for name in newer if not getattr(message, name, None)}).encode()
 
 

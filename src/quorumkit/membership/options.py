@@ -108,7 +108,11 @@ def settings_of(
         tm_bind=_literal(parse_endpoint(options["tm_bind"])) if spec.transaction_manager else None,
         hosts_file=options["hosts_file"],
         tls=tls_of(options),
+        # A newcomer's link takes the exchange's port, which its Service or firewall has open in any case.
+        link_port=bind.port if joined and joined.link and spec.link.port is None else spec.link.port or None,
     )
+    if settings.tls and (settings.link_port or (spec.member and spec.member.link)):
+        raise UsageError("--tls-cert: not with a link", hint="set member.link.certificate, key and authority instead")
     return settings.as_agreed(options["agreed_nodes"]) if options["agreed_nodes"] and not joined else settings
 
 

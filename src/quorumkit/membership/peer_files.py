@@ -14,6 +14,7 @@ from collections.abc import Callable
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.node_files import keeping, render_genesis, render_node
 from quorumkit.errors import UsageError
+from quorumkit.membership.link import Link
 from quorumkit.membership.local_node import LocalNode, report_errors
 from quorumkit.membership.membership import UNKNOWN_ADDRESS, Membership
 from quorumkit.membership.messages import Document
@@ -33,11 +34,11 @@ from quorumkit.util.tasks import wait_for_event
 class NodeFileUpdater:
     """Keeps the files of one node up to date."""
 
-    def __init__(self, local: LocalNode, resolver: Resolver, *, files_changed: Callable[[], None]) -> None:
+    def __init__(self, local: LocalNode, resolver: Resolver, link: Link, *, files_changed: Callable[[], None]) -> None:
         """`files_changed` is called whenever the content of the node's files has changed."""
         self._local = local
         self._settings = local.settings
-        self._resolver = resolver
+        self._resolver, self._link = resolver, link
         self._files_changed = files_changed
         self._engine = engine_of(local.settings.spec)
         self._wake = asyncio.Event()
@@ -69,6 +70,7 @@ class NodeFileUpdater:
         """Writes the node's files. A name that cannot be resolved now keeps its last address. If it has none, as before
         the first start, this method waits until the name can be resolved."""
         while True:
+            await self._update_link(membership)
             lost = await self._resolve(membership)
             if not lost:
                 break
@@ -86,6 +88,7 @@ class NodeFileUpdater:
             self._wake.clear()
             with report_errors(self._local.reporter, "the update of the peers' addresses"):
                 try:
+                    await self._update_link(membership)
                     await self._resolve(membership)
                     self._write(membership)
                 except OSError as error:
@@ -93,6 +96,15 @@ class NodeFileUpdater:
                         "WARN",
                         f"{error.filename}: {error.strerror or error}; next attempt in {RESOLVE_INTERVAL:g} s",
                     )
+
+    async def _update_link(self, membership: Membership) -> None:
+        """Comes before the files, as geth would not dial again for 35 s if a member's local port were still closed."""
+        if self._link.is_needed:
+            await self._link.follow(Roster() if self._is_replaced(membership) else self._update_roster(membership))
+
+    def _is_replaced(self, membership: Membership) -> bool:
+        own = membership.current.get(self._settings.ordinal)
+        return self.own is not None and (own is None or not own.document.same_identity(self.own))
 
     async def _resolve(self, membership: Membership) -> list[int]:
         """Looks up the current addresses of the peers and of the node itself. Returns the nodes of the genesis that
@@ -170,8 +182,9 @@ class NodeFileUpdater:
         }
 
     def _peers(self, membership: Membership) -> list[int]:
+        """Returns the nodes whose addresses the clients need. The link, or its proxy, resolves the other names."""
         own, full_mesh = self._settings.ordinal, consensus_of(self._settings.spec.consensus.kind).full_mesh
-        return [own, *membership.peers_of(own, full_mesh=full_mesh)]
+        return [each for each in (own, *membership.peers_of(own, full_mesh=full_mesh)) if not self._link.carries(each)]
 
     def _host(self, ordinal: int) -> str:
         if ordinal == self._settings.ordinal:
@@ -181,9 +194,8 @@ class NodeFileUpdater:
 
     def _write(self, membership: Membership) -> None:
         """Writes the node's files from the roster, if its members have changed."""
-        own = membership.current.get(self._settings.ordinal)
-        if self.own is not None and (own is None or not own.document.same_identity(self.own)):
-            return  # this node was replaced: its client must not run with the new node's identity
+        if self._is_replaced(membership):
+            return  # its client must not run with the new node's identity
         roster = self._update_roster(membership)
         if roster.members == self._rendered_from:
             return
@@ -220,5 +232,5 @@ class NodeFileUpdater:
             tm_bind=settings.tm_bind,
         )
         members = membership.members(own, endpoints, self._addresses, managers, self.denied)
-        self._local.roster.see_members(members, membership.expelled)
+        self._local.roster.see_members(map(self._link.as_seen_by_clients, members), membership.expelled)
         return self._local.roster.current

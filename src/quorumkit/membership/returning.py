@@ -28,7 +28,7 @@ async def fetch_members(local: LocalNode, known: Membership, invitation: Invitat
     if invitation.genesis != known.lock.genesis:
         raise NodeError("the invitation is for another network", hint="ask a member of this network for one")
     tls = settings.tls.client() if settings.tls else None
-    client = ExchangeClient(invitation.keys, Resolver(settings.hosts_file), tls=tls)
+    client = ExchangeClient(invitation.keys, Resolver(settings.hosts_file), tls=tls, access=local.client.access)
     try:
         details = await ask(client, invitation, JoinRequest(document=local.own.signed))
     finally:

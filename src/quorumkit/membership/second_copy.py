@@ -14,7 +14,6 @@ from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.messages import Document
 from quorumkit.model.health import SECOND_COPY
 from quorumkit.model.problems import Problem
-from quorumkit.util.addresses import Endpoint
 from quorumkit.util.sealed_http import Refusal
 
 _REMINDER = 30
@@ -24,7 +23,7 @@ _REMINDER = 30
 async def runs_elsewhere(local: LocalNode, later: Document) -> bool:
     """Returns whether another node program answers at the address in a later document of this node."""
     try:
-        answer = await local.pull(local.ordinal, "members", at=Endpoint(later.host, later.exchange_port))
+        answer = await local.pull(local.ordinal, "members", at=later.exchange)
         sender = local.verified(answer.sender, later.host).document
     except RefusedError as error:
         return error.authentic and error.code == "replaced"  # it has also changed its keys

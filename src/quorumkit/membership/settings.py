@@ -76,6 +76,8 @@ class ExchangeSettings:
     hosts_file: Path | None = None
     """File in hosts(5) format that is searched before DNS."""
     tls: TlsFiles | None = None
+    link_port: int | None = None
+    """The one port that the other nodes dial in place of those above, if the node has a link."""
 
     def as_agreed(self, nodes: int) -> ExchangeSettings:
         """Returns these settings with the number of nodes that the network was made with. Observers that were added or

@@ -97,17 +97,34 @@ def member_spec(
     Raises:
         SpecError: the result is not valid.
     """
-    if not isinstance(own, dict):
-        raise SpecError(f"{source}: must be a mapping of fields, such as `rpc: {{api_keys: true}}`")
-    value = expand(copy.deepcopy(own))
-    if wrong := [name for name in _SECTIONS if not isinstance(value.get(name) or {}, dict)]:
-        raise SpecError(f"{source}: {wrong[0]}: must be a mapping of fields")
+    value = _own_settings(own, source)
     set_fields(value, dict.fromkeys(SHARED_FIELDS))
     shared = shared_fields(load_spec_text(joined.spec))
     if "transaction_manager.kind" not in shared:
         value.pop("transaction_manager", None)
     member = {"identities": "exchanged", "member.name": joined.name, "member.ordinal": joined.ordinal}
     return parse_spec(with_fields(value, {**fields, **shared, **member}), source=source, made_with=made)
+
+
+def spec_before_joining(own: Any, fields: Mapping[str, Any], *, source: str) -> NetworkSpec:
+    """Returns a spec with only those of an invited node's own settings that it needs to reach the network. The
+    arguments and errors are those of `member_spec`."""
+    value = {name: part for name, part in _own_settings(own, source).items() if name in ("member", "runtime")}
+    if not isinstance((value.get("member") or {}).get("link") or {}, dict):
+        raise SpecError(f"{source}: member.link: must be a mapping of fields")
+    chosen = {path: each for path, each in fields.items() if path.partition(".")[0] in ("member", "runtime")}
+    value = with_fields(value, {**chosen, "name": "joining"})
+    set_fields(value, {"member.rpc_address": None})  # it depends on `rpc`
+    return parse_spec(value, source=source)
+
+
+def _own_settings(own: Any, source: str) -> dict[str, Any]:
+    if not isinstance(own, dict):
+        raise SpecError(f"{source}: must be a mapping of fields, such as `rpc: {{api_keys: true}}`")
+    value: dict[str, Any] = expand(copy.deepcopy(own))
+    if wrong := [name for name in _SECTIONS if not isinstance(value.get(name) or {}, dict)]:
+        raise SpecError(f"{source}: {wrong[0]}: must be a mapping of fields")
+    return value
 
 
 def _further_terms(spec: NetworkSpec) -> dict[str, int | str]:

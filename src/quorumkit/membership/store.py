@@ -61,6 +61,8 @@ class Joined:
     """The settings that all members share, as YAML."""
     replaces: bool
     """Whether the node takes the place of a lost node."""
+    link: bool = False
+    """Whether the validator that invited it had a link, so that it has one too, unless its spec says otherwise."""
 
 
 @dataclass(frozen=True)
@@ -81,6 +83,7 @@ class ExchangeStore:
         self.lock_path = self._folder / "lock.json"
         self.members_path = self._folder / "members.json"
         self._addresses_path = self._folder / "addresses.json"
+        self._ports_path = self._folder / "ports.json"
         self._denied_path = self._folder / "denied.json"
         self._invitations_path = self._folder / "invitations.json"
         self._joined_path = self._folder / "joined.json"
@@ -212,7 +215,13 @@ class ExchangeStore:
         if value is None:
             return None
         with self._reading(self._joined_path):
-            return Joined(str(value["name"]), int(value["ordinal"]), str(value["spec"]), bool(value["replaces"]))
+            return Joined(
+                str(value["name"]),
+                int(value["ordinal"]),
+                str(value["spec"]),
+                bool(value["replaces"]),
+                bool(value.get("link")),
+            )
 
     def write_returned(self, key_id: str) -> None:
         self._write(self._returned_path, {"invitation": key_id})
@@ -250,6 +259,15 @@ class ExchangeStore:
             value = self._read(self._addresses_path, "address list") or {"addresses": {}}
             return {int(key): str(address) for key, address in value["addresses"].items()}
         return {}
+
+    def write_direct_ports(self, ports: dict[str, int]) -> None:
+        self._write(self._ports_path, {"ports": ports})
+
+    def read_direct_ports(self) -> dict[str, int]:
+        """Returns the ports that the node had before it switched to a link. Raises CorruptFileError."""
+        value = self._read(self._ports_path, "list of ports") or {"ports": {}}
+        with self._reading(self._ports_path):
+            return {kind: int(port) for kind, port in value["ports"].items()}
 
     def write_denied(self, ordinals: frozenset[int]) -> None:
         self._write(self._denied_path, {"ordinals": sorted(ordinals)})

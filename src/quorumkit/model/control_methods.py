@@ -42,6 +42,7 @@ ControlMethod: TypeAlias = (
     | Annotated[Literal["node_invitations"], "node", "Returns the invitations that the node has issued."]
     | Annotated[Literal["node_revoke"], "node, name or id", "Revokes invitations."]
     | Annotated[Literal["node_connect_back"], "node", "Has other members try its ports; returns their names."]
+    | Annotated[Literal["node_check_link"], "node", "Fails if a link would cut off a member; returns its ports."]
     | Annotated[Literal["node_replace"], "other node, enode key", "Approves the new keys of a lost node."]
     | Annotated[Literal["node_replacements"], "", "Returns the replacements that lack signatures."]
     | Annotated[Literal["node_let_in"], "other node, allowed", "Allows or denies a peer."]

@@ -10,6 +10,7 @@ from quorumkit.model.network import Network, Node, NodeEndpoints, node_name
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import NodeRecord, PeerRecord
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import read_json
 
 NO_ACCOUNT = "0x" + "00" * 20
@@ -34,6 +35,8 @@ class Member:
     """Whether the validators have shut it out, by a vote or a recovery. It is then denied too."""
     endpoints: NodeEndpoints | None = None
     """Its addresses, as a running node has resolved them."""
+    published: Endpoint | None = None
+    """The host and the port for peers that it has signed, for commands to show."""
 
     @property
     def name(self) -> str:

@@ -8,6 +8,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
+from quorumkit.model.link_spec import LinkSpec
 from quorumkit.model.values import Part
 from quorumkit.util.addresses import is_literal_address
 
@@ -70,3 +71,5 @@ class MemberSpec(Part):
     rpc_address: Annotated[str, AfterValidator(_literal)] | None = None
     """The IP address on which JSON-RPC listens; `0.0.0.0` for all. Any other address than loopback needs
     `rpc.api_keys`. Default: loopback."""
+    link: LinkSpec | None = None
+    """One port with TLS for all traffic with the other members; see docs/how-to/one-port.md."""

@@ -42,7 +42,7 @@ class Kind:
     """Whether its text shows who deals with whom. The health port then has the meaning in its place."""
     spoils_backups: bool = False
     """Whether a copy of the node would have the problem too, so that it must displace no backup."""
-    checklist: Literal["validators", "private", "keys", "TLS", "backups", "disks"] | None = None
+    checklist: Literal["validators", "private", "keys", "TLS", "link", "backups", "disks"] | None = None
     """The item of `doctor`'s checklist that cannot be "ok" beside the problem."""
 
 
@@ -194,6 +194,23 @@ OF_MEMBERS: Mapping[str, Kind] = {
         "another member cannot connect to a port. `join` and `check` have all ports tried; a member's node has those "
         "of the exchange and the transaction manager tried about every 30 s",
         invariant="peers",
+    ),
+    "link_down": Kind(
+        "its [link](../how-to/one-port.md) has failed for 5 s to connect to a member; the text has the cause",
+        warning=True,
+        invariant="peers",
+        hidden_by=("link_failed",),
+        checklist="link",
+    ),
+    "link_failed": Kind(
+        "its link is restarting, keeps exiting, or cannot open a local port", invariant="peers", checklist="link"
+    ),
+    "link_files": Kind(
+        "a file of `member.link` is unusable, or the certificate has expired; a warning from 14 days before",
+        checklist="link",
+    ),
+    "link_refused": Kind(
+        "it has not switched to its link, which would cut off a member", fails_up=True, checklist="link"
     ),
     "name_unresolved": Kind(
         "a member's host name has had no address for 20 s. The member stays a peer, at its last address",

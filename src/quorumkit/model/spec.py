@@ -22,6 +22,7 @@ from quorumkit.model.engine import (
     engine_profiles,
     kinds,
 )
+from quorumkit.model.link_spec import LinkSpec
 from quorumkit.model.membership_spec import MemberSpec
 from quorumkit.model.seal import KeysSpec
 from quorumkit.model.spec_sections import (
@@ -116,12 +117,19 @@ class NetworkSpec(Part):
         is_member = isinstance(value, dict) and value.get("member") is not None
         return {"identities": "exchanged", **value} if _on_kubernetes(value) or is_member else value
 
+    @property
+    def link(self) -> LinkSpec:
+        """`member.link`, or its defaults."""
+        return (self.member and self.member.link) or LinkSpec()
+
     @model_validator(mode="after")
     def _check_membership(self) -> NetworkSpec:
         if self.identities != "exchanged" and self.member:
             raise ValueError("member: only with `identities: exchanged`, where each node creates its own keys")
         if self.member is None:
             return self
+        if self.member.link and self.consensus.kind != "bft":
+            raise ValueError(f"member.link: only with consensus bft, not {self.consensus.kind}")
         address = self.member.rpc_address
         if address and not Endpoint(address, 1).is_loopback and not self.rpc.api_keys:
             raise ValueError(

@@ -5,12 +5,9 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-import ssl
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
 
 import psutil
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -19,6 +16,7 @@ from prometheus_client.registry import Collector
 from quorumkit import __version__
 from quorumkit.model.health import problems_of
 from quorumkit.model.node_status import NodeStatus, without_private_details
+from quorumkit.util.certificates import expiry_of
 
 Statuses = Callable[[], Iterable[NodeStatus]]
 Directories = Callable[[], Mapping[str, Path]]
@@ -206,36 +204,3 @@ class NodeMetrics(Collector):
 
 
 _NODE = ["network", "node", "role"]
-
-
-# A certificate's expiry date, for monitoring only: TLS connections are verified by OpenSSL.
-
-
-_FORMATS = {0x17: "%y%m%d%H%M%SZ", 0x18: "%Y%m%d%H%M%SZ"}
-"""Date formats in certificates (RFC 5280, 4.1.2.5) by ASN.1 tag: UTCTime and GeneralizedTime."""
-
-_BEGIN, _END = "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"
-
-
-def expiry_of(path: Path) -> float:
-    """The time at which the first certificate of a PEM file expires, in seconds since 1970.
-
-    Raises:
-        OSError: the file cannot be read.
-        ValueError: the file contains no certificate.
-    """
-    from Crypto.Util.asn1 import DerObject, DerSequence
-
-    text = path.read_text(encoding="ascii", errors="replace")
-    pem = text[text.find(_BEGIN) : text.find(_END) + len(_END)]
-    try:
-        certificate: Any = DerSequence().decode(ssl.PEM_cert_to_DER_cert(pem))
-        fields: Any = DerSequence().decode(certificate[0])
-        # version [0] (absent in version 1), serialNumber, signature, issuer, validity
-        validity: Any = DerSequence().decode(fields[4 if isinstance(fields[0], bytes) else 3])
-        end = DerObject().decode(validity[1])
-        tag = validity[1][0]
-        moment = datetime.strptime(end.payload.decode("ascii"), _FORMATS[tag])
-    except (IndexError, KeyError, TypeError) as error:
-        raise ValueError(f"{path}: not a certificate") from error
-    return moment.replace(tzinfo=UTC).timestamp()

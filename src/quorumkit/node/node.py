@@ -23,6 +23,7 @@ from quorumkit.model.problems import ProblemList
 from quorumkit.model.seal import KeysSpec
 from quorumkit.model.stores import for_node
 from quorumkit.node.group import Group, GroupExit, TaskServices, explained
+from quorumkit.node.link import LinkProcess
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
 from quorumkit.node.prepare import Preparation, Prepared, chain_reset_problem
 from quorumkit.node.process import RestartPolicy
@@ -107,6 +108,10 @@ class Node:
             on_new_role=lambda role: note_role(self.directory, role),
             roster=self.roster,
         )
+
+    def link_process(self, find_program: Callable[[Path | None], Path]) -> LinkProcess:
+        """Returns the process for the node's link. `find_program` gets the client that the user has chosen."""
+        return LinkProcess(lambda: find_program(self._override), self.directory, self._log, self.reporter)
 
     def set_waiting(self, text: str) -> None:
         """Shows in the status what the node waits for before its client can start."""

@@ -46,19 +46,17 @@ def member_ports(spec: NetworkSpec, node: Path) -> MemberPorts:
         SpecError: the spec has no `member.host`.
         PortError: no port is free.
     """
-    member = spec.member
-    if member is None or member.host is None:
-        raise SpecError("member.host: missing", hint="set it to the address at which the other members reach this node")
-    host = member.host
-    is_here = is_literal_address(host) and can_listen(host, 0)
-    bind = host if is_here else "::" if ":" in host else "0.0.0.0"  # noqa: S104 - behind a name or a NAT
+    member, host, bind = spec.member, _host_of(spec), bind_address(spec)
+    assert member is not None
     rpc_bind = member.rpc_address or (bind if Endpoint(bind, 1).is_loopback else LOOPBACK)
     named = {name: port.number for name, port in spec.engine_profile.ports(spec.consensus.kind).items()}
     usual = {"exchange": EXCHANGE_PORT, "p2p": P2P_PORT, "rpc": RPC_PORT, **named}
     usual |= {"tm": TM_PORT} if spec.transaction_manager else {}
     ports = _ports_before(node, member.ordinal) | spec.ports.model_dump(exclude_none=True)
     for kind in usual:
-        if kind not in ports:
+        if spec.link.port and kind != "rpc":  # unused, but a change would make Compose replace the container
+            ports.setdefault(kind, usual[kind])
+        elif kind not in ports:
             ports[kind] = first_free_port(rpc_bind if kind == "rpc" else bind, usual[kind], without=ports.values())
     rpc = Endpoint(rpc_bind, ports["rpc"])
     endpoints = NodeEndpoints(
@@ -73,11 +71,23 @@ def member_ports(spec: NetworkSpec, node: Path) -> MemberPorts:
     return MemberPorts(Endpoint(bind, ports["exchange"]), endpoints)
 
 
+def bind_address(spec: NetworkSpec) -> str:
+    """Returns the address on which a member's node listens for the others. Raises SpecError without `member.host`."""
+    host = _host_of(spec)
+    is_here = is_literal_address(host) and can_listen(host, 0)
+    return host if is_here else "::" if ":" in host else "0.0.0.0"  # noqa: S104 - behind a name or a NAT
+
+
+def _host_of(spec: NetworkSpec) -> str:
+    if spec.member is None or spec.member.host is None:
+        raise SpecError("member.host: missing", hint="set it to the address at which the other members reach this node")
+    return spec.member.host
+
+
 def _ports_before(node: Path, ordinal: int) -> dict[str, int]:
     ports: dict[str, int] = {}
     with contextlib.suppress(CorruptFileError):  # the node reports that itself
         for own in (each for each in ExchangeStore(node).read_documents() if each.ordinal == ordinal):
-            ports = {"exchange": own.exchange_port, "p2p": own.p2p_port, **own.ports}
-            ports |= {"tm": own.tm.port} if own.tm else {}
+            ports = ExchangeStore(node).read_direct_ports() if own.has_link else own.all_ports
         ports["rpc"] = read_record(node).endpoints.rpc_bind.port
     return ports

@@ -12,6 +12,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, node_name
 from quorumkit.model.node_record import read_record
+from quorumkit.util.addresses import Endpoint
 
 
 def members_known_to(node: Path, plan: Network) -> tuple[Member, ...]:
@@ -25,6 +26,7 @@ def members_known_to(node: Path, plan: Network) -> tuple[Member, ...]:
     identities = {peer.ordinal: peer.identity for peer in plan.peers_of(own)}
     documents = store.read_documents()
     identities |= {document.ordinal: document.identity for document in documents} | {own.ordinal: own.identity}
+    published = {document.ordinal: Endpoint(document.host, document.p2p_port) for document in documents}
     denied, former, expelled = store.read_denied(), store.read_former(), store.read_expelled()
     return tuple(
         Member(
@@ -35,6 +37,7 @@ def members_known_to(node: Path, plan: Network) -> tuple[Member, ...]:
             ordinal in denied or ordinal in expelled,
             former.get(ordinal, ()),
             ordinal in expelled,
+            published=published.get(ordinal),
         )
         for ordinal, identity in sorted(identities.items())
     )

@@ -74,6 +74,8 @@ def check_rosters(model, operators):
         }
 
     places = {each.name: each.status["enode"].partition("?")[0] for each in operators}
+    if model.has_links:  # the client itself listens on loopback
+        places = {each.name: f"{places[each.name].partition('@')[0]}@{each.host}:8443" for each in operators}
     expected = {
         name: ("validator" if name in model.seats else "observer", places.get(name, "expelled"))
         for name in model.running | model.expelled

@@ -42,6 +42,7 @@ class Model:
     admins: set[str] = field(default_factory=set)
     has_permissions: bool = False
     gas_limit: int | None = None
+    has_links: bool = False
 
     @property
     def running(self):
@@ -55,6 +56,7 @@ class Model:
     def problems(self):
         """The code and the member of each problem that every running node must report."""
         absent = {("validator_absent", name) for name in self.seats - self.running}
+        absent |= {("link_down", name) for name in self.away if self.has_links}
         return absent | {("member_absent", name) for name in self.away - self.seats}
 
     def shut_out(self, names):
@@ -97,6 +99,8 @@ class Model:
         seats, others = len(self.seats), len(self.voters - {name})
         is_spare = others >= quorum(seats)
         yield from [("kill",), ("back_up",), ("unseal" if name in self.sealed else "seal",)]
+        if self.has_links:
+            yield from [("kill_link",), *(("rotate_past", other) for other in sorted(self.running - {name}))]
         if name in self.outdated:
             yield ("upgrade",)
         if is_spare:

@@ -15,7 +15,7 @@ from support.key_services import program_service
 from support.life import checks
 from support.life.model import Contract, Model
 from support.life.operators import INCOMPLETE, Operator, answer_votes, pass_on_request, together
-from support.members import NAMES, edit_spec
+from support.members import NAMES, edit_spec, link_of
 from support.networks import destroy, eventually, kill_all
 
 _UP_SECONDS = 45
@@ -35,7 +35,8 @@ class Life:
     def found(self):
         """Starts four validators, each with a backup from its first minute."""
         founder = self._new_operator(NAMES[0])
-        founder.run(f"up {founder.network.path} -n 1 --private --member {founder.name} --host {founder.host}")
+        link = " --link-port 8443" * self.model.has_links
+        founder.run(f"up {founder.network.path} -n 1 --private --member {founder.name} --host {founder.host}{link}")
         self.model.members, self.model.seats = {founder.name}, {founder.name}
         self.back_up(founder.name)
         for name in NAMES[1:]:
@@ -166,6 +167,11 @@ class Life:
         assert operator.run(command).code == 0, "`votes` offers nothing, but the change is not finished"
         assert self._keys_of(operator)[key] != before[key]
 
+    def rotate_past(self, name, other):
+        """Changes a node key while another member's link hangs, until that member's node restarts it."""
+        link_of(self._operators[other].network).suspend()
+        self.rotate(name, "node")
+
     def seal(self, name):
         operator = self._operators[name]
         self._run(operator, f"keys seal --with {program_service(operator.folder / 'key-service')}")
@@ -211,6 +217,9 @@ class Life:
     def kill(self, name):
         kill_all(self._operators[name].network.path)
         self._start(self._operators[name])
+
+    def kill_link(self, name):
+        link_of(self._operators[name].network).kill()
 
     def go_away(self, name):
         self._run(self._operators[name], "down")

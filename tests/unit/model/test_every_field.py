@@ -25,6 +25,7 @@ from support.settings import (
     planned_in_containers,
 )
 
+LINK = {"port": 443, "proxy": "user@proxy:3128", "proxy_password_file": "/a", "certificate": "/b", "key": "/c"}
 SETTINGS: list[tuple[dict[str, Any], tuple[str, ...]]] = [
     ({}, ("",)),
     ({"runtime": "compose"}, ("compose", "kubernetes", "ports", "monitoring", "gateway", "dashboard")),
@@ -32,6 +33,7 @@ SETTINGS: list[tuple[dict[str, Any], tuple[str, ...]]] = [
     ({"runtime": "kubernetes"}, ("compose", "ports")),
     ({"identities": "exchanged"}, ("ports", "member", "admission")),
     ({"identities": "exchanged", "member": {}, "rpc.api_keys": True}, ("ports", "member")),
+    ({"identities": "exchanged", "member": {"link": LINK}}, ("member.link.",)),
     ({"keys.seal": "command:true"}, ("keys",)),
     ({"backup": SAMPLES["backup"]}, ("backup",)),
     ({"rpc.api_keys": True}, ("rpc.jwt",)),
@@ -52,6 +54,7 @@ def has_own_ports(spec: NetworkSpec) -> bool:
 READ_BY_COMMANDS: dict[str, Callable[[NetworkSpec], Any]] = {
     **dict.fromkeys(["runtime", "identities", "admission", "member", "engine.version", "engine.binary"], bool),
     **dict.fromkeys(["member.name", "member.ordinal", "member.host", "member.rpc_address"], bool),
+    **{path: bool for path in FIELDS if path.startswith("member.link")},
     "engine.image": lambda spec: spec.engine_profile.comes_in_image,
     "transaction_manager.binary": has_own_ports,
     "compose.subnet": lambda spec: spec.runtime == "compose",

@@ -20,10 +20,11 @@ from quorumkit.engines.bft.cometbft import MissedProposals, RoundState, Step
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import SpecError
 from quorumkit.model.node_status import DiskUsage, NodeStatus
-from quorumkit.node.metrics import NodeMetrics, expiry_of
+from quorumkit.node.metrics import NodeMetrics
 from quorumkit.node.state import RunningState
 from quorumkit.platforms.addons import SERVICES, prometheus_config, shared_file
 from quorumkit.platforms.compose.render import render_compose, render_exchanged_compose
+from quorumkit.util.certificates import expiry_of
 from support.certificates import authority
 from support.paths import ROOT
 from support.samples import planned, spec_of

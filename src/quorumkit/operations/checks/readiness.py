@@ -41,6 +41,7 @@ async def check_readiness(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) ->
         *([_private(nodes, statuses)] if can_change_parties(spec) else []),
         _api_keys(spec),
         _tls(spec),
+        *([_link(spec)] if spec.member and spec.consensus.kind == "bft" else []),
         _backups(nodes, statuses),
         *_disks(statuses),
         *([_alerts(spec)] if has_spec else []),
@@ -88,6 +89,13 @@ def _members(spec: NetworkSpec) -> Finding:
         advice = "set `admission: invitation` on every node"
         return Finding("members", "note", "everybody who has had the join secret can add a node", advice)
     return Finding("members", "ok", "new nodes need an invitation")
+
+
+def _link(spec: NetworkSpec) -> Finding:
+    if spec.link.port:
+        return Finding("link", "ok", f"the other members need only port {spec.link.port}, with TLS")
+    advice = "set member.link.port for one port with TLS: docs/how-to/one-port.md"
+    return Finding("link", "note", "the other members need several ports, of which some have no TLS", advice)
 
 
 async def _keys(nodes: OpenNetwork) -> Finding:

@@ -14,9 +14,10 @@ from quorumkit.errors import NodeError, UsageError
 from quorumkit.membership.http_api import ExchangeClient
 from quorumkit.membership.invitations import Invitation
 from quorumkit.membership.joining import redeem
+from quorumkit.membership.link_access import read_access
 from quorumkit.membership.names import Names, Resolver
 from quorumkit.membership.settings import ExchangeSettings
-from quorumkit.membership.shared_settings import member_spec, shared_fields
+from quorumkit.membership.shared_settings import member_spec, shared_fields, spec_before_joining
 from quorumkit.membership.state_file import fetch_state
 from quorumkit.membership.store import ExchangeStore, Joined
 from quorumkit.model.directory import NetworkDirectory, ensure_spec, locked
@@ -30,6 +31,7 @@ from quorumkit.model.spec_input import expand
 from quorumkit.operations.bootstrap import write_start_files
 from quorumkit.operations.exports.alloc import copy_state
 from quorumkit.operations.lifecycle.chain_copies import check_copy, copy_chain, has_had_chain
+from quorumkit.operations.lifecycle.link import check_link, newcomer_fields
 from quorumkit.operations.lifecycle.own_keys import OwnKeys
 from quorumkit.operations.lifecycle.requested_spec import check_request, with_binary
 from quorumkit.operations.lifecycle.up import start_network
@@ -65,6 +67,10 @@ class OwnSettings:
     """The member's own export of the state that the network began with. Without it, a member sends the file."""
     keys: OwnKeys = field(default_factory=OwnKeys)
     """Keys that the member brings from another network."""
+
+    @property
+    def source(self) -> str:
+        return str(self.file or "the options given")
 
 
 @dataclass(frozen=True)
@@ -180,10 +186,13 @@ def _enter(directory: NetworkDirectory, invitation: Invitation, own: OwnSettings
         own = replace(own, fields={}, file=directory.spec, binary=None)
     store = ExchangeStore(newcomer)
     joined = store.read_joined()
+    early = spec_before_joining(load_spec(own.file) if own.file else {}, own.fields, source=own.source)
+    own = replace(own, fields={**own.fields, **newcomer_fields(invitation, early)})
 
     def check(offer: Joined) -> ExchangeSettings:
         """Refuses what does not fit the network, while the invitation is still unused."""
         spec = _spec(offer, own)
+        check_link(spec, spec.link)
         if own.keys:
             own.keys.check_fit(spec)
         _bring_state(directory, spec, own.state)
@@ -194,7 +203,7 @@ def _enter(directory: NetworkDirectory, invitation: Invitation, own: OwnSettings
         progress(f"asking {invitation.endpoint}")
         private_directory(directory.nodes)
         own.keys.install(newcomer)
-        joined = asyncio.run(redeem(invitation, newcomer, check))
+        joined = asyncio.run(redeem(invitation, newcomer, check, link=early.link))
     elif joined.name != invitation.name or not _is_of_network(directory, newcomer, invitation):
         raise _in_use(directory)
     spec = _spec(joined, own)
@@ -234,8 +243,10 @@ async def _fetch_state(
         NodeError: no member has sent it.
     """
     documents = ExchangeStore(directory.node(node_names(spec)[0])).read_documents()
-    endpoints = [invitation.endpoint, *(Endpoint(each.host, each.exchange_port) for each in documents)]
-    client = ExchangeClient(read_join_secret(directory.path / JOIN_SECRET), Resolver(None))
+    endpoints = [invitation.endpoint, *(each.exchange for each in documents)]
+    client = ExchangeClient(
+        read_join_secret(directory.path / JOIN_SECRET), Resolver(None), access=read_access(spec.link)
+    )
     try:
         await fetch_state(client, endpoints, str(spec.genesis.state_sha256), directory.genesis_state, progress)
     except NodeError as error:
@@ -279,7 +290,7 @@ def _spec(joined: Joined, own: OwnSettings) -> NetworkSpec:
         UsageError: the member's own settings are wrong, or contradict the network's.
     """
     written = load_spec(own.file) if own.file else {}
-    source = str(own.file or "the options given")
+    source = own.source
     spec = member_spec(joined, written, own.fields, source=source)
     for path, value in shared_fields(expand(written)).items():
         if path != "admission" and changed_spec(spec, {path: value}, source=source) != spec:
@@ -307,6 +318,7 @@ def _settings(spec: NetworkSpec, node: Path) -> ExchangeSettings:
         rpc_url=own.rpc_url,
         ports=own.ports,
         tm_bind=own.tm_bind,
+        link_port=spec.link.port or None,
     )
 
 

@@ -79,6 +79,8 @@ def _for_founder(fields: Mapping[str, Any]) -> Mapping[str, Any]:
         UsageError: the other fields do not fit that.
     """
     name, host = fields.get("member.name"), fields.get("member.host")
+    if name is None and fields.get("member.link.port") is not None:
+        raise UsageError("--link-port: only with --member", hint="a link connects the nodes of several organisations")
     if name is None and host is None:
         return fields
     if name is None or host is None:

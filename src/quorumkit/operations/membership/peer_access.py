@@ -16,6 +16,7 @@ from typing import Any
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory, locked, write_nodes
+from quorumkit.model.link_spec import LOCAL_PORTS
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.network import node_names
 from quorumkit.model.node_record import read_record, unknown_to_first_release
@@ -43,6 +44,7 @@ from quorumkit.operations.privacy.private_members import Notify, affected_contra
 from quorumkit.operations.waiting import wait_until_status, wait_until_synced
 from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
+from quorumkit.util.addresses import Enode
 from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tasks import until
 
@@ -91,12 +93,19 @@ async def list_members(nodes: Nodes) -> list[MemberInfo]:
     def describe(member: Member) -> MemberInfo:
         known = member.name, member.alias, member.own, not member.denied, member.expelled
         if status := statuses.get(member.name):
-            return MemberInfo(*known, status.role, status.peers, status.enode)
+            return MemberInfo(*known, status.role, status.peers, _shown(status.enode, member))
         address = address_of(nodes, member)
         role = None if not seats or address == NO_ACCOUNT else "validator" if address in seats else "observer"
-        return MemberInfo(*known, role, None, enodes.get(member.name))
+        return MemberInfo(*known, role, None, _shown(enodes.get(member.name), member))
 
     return [*map(describe, roster.members)]
+
+
+def _shown(enode: str | None, member: Member) -> str | None:
+    """Returns an enode URL with the member's own address, if the client knows only the link's loopback address."""
+    if enode and member.published and Enode.parse(enode).endpoint.port == LOCAL_PORTS["p2p"]:
+        return str(Enode(Enode.key_in(enode), member.published, "discport=0"))
+    return enode
 
 
 async def set_peer_access(

@@ -7,7 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from quorumkit.errors import PortError, UsageError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.link_spec import LISTEN_HINT, LinkSpec
 from quorumkit.model.network import Network, NodeEndpoints
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.spec import NetworkSpec
@@ -19,6 +21,28 @@ from quorumkit.platforms.identities import ensure_join_secret
 from quorumkit.platforms.member_ports import member_ports
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Progress
+
+_FIRST_OPEN_PORT = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
+
+
+def check_link_in_container(link: LinkSpec) -> None:
+    """Checks a link's settings for a container that has this machine's network, and the folders of the link's files.
+
+    Raises:
+        PortError: only root can listen on the port.
+        UsageError: a folder would hide one of the image.
+    """
+    first = int(_FIRST_OPEN_PORT.read_bytes()) if _FIRST_OPEN_PORT.exists() else 1024
+    if link.listens_on and link.listens_on < first:
+        raise PortError(
+            f"only root can listen on port {link.listens_on}, and the container has no root", hint=LISTEN_HINT
+        )
+    for folder in link.folders:
+        if len(folder.parents) < 2 or not folder.is_dir():
+            raise UsageError(
+                f"member.link: the container cannot get {folder}",
+                hint="put the link's files into a folder of their own, such as /etc/quorumkit",
+            )
 
 
 class MemberComposePlatform(ComposePlatform):
@@ -39,6 +63,7 @@ class MemberComposePlatform(ComposePlatform):
 
     def _write(self, network: Network | None, images: Mapping[str, str]) -> None:
         name, secret = self._names[0], ensure_join_secret(self._directory.path)
+        check_link_in_container(self._spec.link)
         uid, gid = container_user(secret)
         private_directory(self._directory.nodes)
         private_directory(self._node)

@@ -164,6 +164,9 @@ def render_member_compose(
         "volumes": [f"./nodes/{name}:/node", *_state_mount(spec)],
         "secrets": ["join-secret", "spec"],
     }
+    for folder in spec.link.folders:
+        path = _quoted(str(folder).replace("$", "$$"))
+        service["volumes"].append({"type": "bind", "source": path, "target": path, "read_only": True})
     if is_sole_founder(spec):  # Docker restarts the container by itself, also with an empty directory
         mark = NetworkDirectory(Path()).founding_mark
         service["volumes"].append(f"./{mark.parent}:/{mark.parent}")

@@ -21,7 +21,7 @@ from support.samples import planned, spec_of
 
 READY = {
     "identities": "exchanged",
-    "member": {"name": "bank", "host": "127.0.0.11"},
+    "member": {"name": "bank", "host": "127.0.0.11", "link": {"port": 443}},
     "admission": "invitation",
     "rpc": {"api_keys": True, "tls": True},
     "ports": {"health": 9545},
@@ -56,7 +56,7 @@ def network_in(
 
 async def notes(network: Any) -> dict[str, str]:
     findings = await check_readiness(nodes := network.open(), await nodes.status())
-    assert len(findings) == 9
+    assert len(findings) == (10 if network.spec.member else 9)
     assert all(each.advice for each in findings if each.verdict != "ok")
     return {each.subject: each.text for each in findings if each.verdict != "ok"}
 
@@ -76,6 +76,7 @@ async def notes(network: Any) -> dict[str, str]:
         ({"admins": 1}, {"roles": "permissions are on, but depend on one admin's key"}),
         ({"rpc": {"tls": True}}, {"API keys": "everybody who reaches JSON-RPC can use the node's account"}),
         ({"rpc": {"api_keys": True}}, {"TLS": "JSON-RPC is not encrypted"}),
+        ({"member": {"name": "bank"}}, {"link": "the other members need several ports, of which some have no TLS"}),
         ({"days_left": 3}, {"disks": "node1: its disk is full in 3 days (10 GB free)"}),
         ({"ports": {}}, {"alerts": "no monitoring is set up"}),
         (
