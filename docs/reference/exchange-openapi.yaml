@@ -301,3 +301,5 @@ components:
             - expelled
         message: { type: string }
         hint: { type: [string, "null"] }
+        seconds_ahead: { type: integer, description: "With `clock`: how far the asker's clock is ahead." }
+        old_keys: { type: array, items: { type: string }, description: "With `replaced`: the asker's replaced keys." }

@@ -6,6 +6,7 @@ a network with enough validators continues to make blocks.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import io
 import os
@@ -117,6 +118,8 @@ def back_up(
     with locked(directory), contextlib.ExitStack() as open_files:
         trees = {name: open_files.enter_context(network.files(name)) for name in names}
         pauses = NodePauses(network, progress)
+        probed = [name for name in names if name in pauses.running]  # the backup then fails if they find damage
+        asyncio.run(network.each(lambda name: network.call(name, "node_probe", name), probed))
         source = _source(network.plan, trees, pauses) if backup_rules.shared else None
         snapshots = _snapshots(network, trees, pauses, source) if source else {}
         # A transaction manager that runs would change its payloads during the copy.

@@ -176,6 +176,7 @@ async def _back_up_if_due(node: Node, settings: BackupSpec) -> None:
         try:
             for directory in _nodes_of(home):  # only this process can decrypt sealed keys
                 await asyncio.to_thread(_check_sealed, directory)
+            await node.probe()
             arrival = await _run_job(node)
         except QuorumkitError as error:
             node.log("WARN", f"the backup failed: {error.message}")

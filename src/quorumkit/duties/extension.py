@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -13,10 +14,11 @@ from quorumkit.duties.repair import repair
 from quorumkit.errors import RpcError, is_unknown_method
 from quorumkit.model.health import label_of
 from quorumkit.model.problems import Problem
-from quorumkit.model.stores import StoreName
+from quorumkit.model.stores import DAMAGE_FOUND, StoreName
 from quorumkit.node.control import Methods
 from quorumkit.node.log import restart_on_error
 from quorumkit.node.node import Node
+from quorumkit.util.files import write_if_changed
 from quorumkit.util.tasks import wait_for_event
 
 INTERVAL = 30.0
@@ -72,6 +74,11 @@ class Duty:
             self.node.log("ERROR", f"{label_of(self.node.status)}: {problem}")
         self._found = found
         self.node.problems.set(self.words, found)
+        with contextlib.suppress(OSError):
+            if damage := next((each for each in self.node.problems.all if each.kind.spoils_backups), None):
+                write_if_changed(self.node.directory / DAMAGE_FOUND, str(damage).encode())
+            else:
+                (self.node.directory / DAMAGE_FOUND).unlink(missing_ok=True)
 
     @property
     def _applies(self) -> bool:

@@ -17,7 +17,7 @@ from quorumkit.ethereum.rpc import IpcRpc, expecting
 from quorumkit.membership.start_check import check_start
 from quorumkit.model.health import label_of
 from quorumkit.model.problems import Problem
-from quorumkit.model.stores import StoreName, for_node, repair_command
+from quorumkit.model.stores import PAYLOADS_LOST, StoreName, for_node, repair_command
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import read_genesis
 from quorumkit.util.files import to_json, write_atomic
@@ -64,6 +64,14 @@ class Probes:
             if answer["damage"]:
                 return [self._damaged("payloads", answer["damage"])]
             failure = answer["failure"]
+        if (lost := self._node.directory / PAYLOADS_LOST).exists():
+            async with await self._server() as rpc:
+                groups = await rpc.call("quorumkit_privateGroups") or ()
+            if any(len(group["parties"]) == 1 for group in groups):
+                text = "its payload store was lost, and with it the history of private contracts without another party"
+                command = repair_command(label_of(self._node.status), "payloads")
+                return [Problem("store_damaged", text, f"restore a backup; or, to go on without it, {command}")]
+            lost.unlink(missing_ok=True)
         return [Problem("store_fails", f"its payload store {failure}", _CHECK_DISK)] if failure else []
 
     async def past(self, thorough: bool) -> list[Problem]:
@@ -128,7 +136,7 @@ class Probes:
     def _damaged(self, store: StoreName, sign: str) -> Problem:
         with contextlib.suppress(OSError):
             self._save()
-        remedy = repair_command(label_of(self._node.status), store)
-        if store == "payloads":
-            remedy += "; or restore a backup, if it has private contracts without another party"
+        [remedy] = (
+            each.remedy(label_of(self._node.status)) for each in self._node.upkeep.storage.stores if each.name == store
+        )
         return Problem("store_damaged", f"its store `{store}` is damaged ({one_line(sign, max_length=200)})", remedy)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from quorumkit.engines.storage import keeper_of
 from quorumkit.errors import NodeError, UsageError
-from quorumkit.model.stores import SET_ASIDE, DataStore, StoreName
+from quorumkit.model.stores import PAYLOADS_LOST, SET_ASIDE, DataStore, StoreName
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import chain_reset_problem
 from quorumkit.util.files import private_directory
@@ -43,6 +43,7 @@ def _set_aside(directory: Path, store: DataStore, stamp: str) -> list[str]:
     """Deletes nothing, as damaged files may be the last copy of something."""
     if store.marker is not None:
         (directory / store.marker).touch()
+        (directory / PAYLOADS_LOST).unlink(missing_ok=True)
         return [str(store.paths[0].with_suffix(f".{SET_ASIDE}-*"))]
     kept = []
     for path in store.paths:

@@ -22,6 +22,7 @@ _PAYLOADS = DataStore(
     tuple(Path(f"tm/payloads.sqlite{suffix}") for suffix in ("", "-wal", "-shm")),
     r"payload store (is damaged|cannot be opened: .*(malformed|not a database))",
     marker=Path("tm/repair"),
+    caution="; or restore a backup, if it has private contracts without another party",
 )
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 from quorumkit.errors import GenesisMismatchError, NodeError
 from quorumkit.membership.http_api import ExchangeClient, RefusedError, UnreachableError
 from quorumkit.membership.invitations import Invitation
@@ -35,9 +33,10 @@ async def ask(client: ExchangeClient, invitation: Invitation, request: JoinReque
     except RefusedError as error:
         if error.code == "clock":
             # The validator's words are about this machine, which it calls "it".
-            skew = re.search(r"\d+ s (ahead of|behind)", error.message)
+            ahead = error.seconds_ahead
+            skew = f"{abs(ahead)} s {'ahead of' if ahead > 0 else 'behind'}" if ahead else "far from"
             raise NodeError(
-                f"this machine's clock is {skew[0] if skew else 'far from'} the clock of the validator at {source}",
+                f"this machine's clock is {skew} the clock of the validator at {source}",
                 hint="compare `date -u` on both machines, set the wrong clock (NTP), and try again",
             ) from None
         kind = OrdinalTakenError if error.code == "ordinal_taken" else NodeError

@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from quorumkit.membership.http_api import RefusedError
-from quorumkit.membership.membership import HAS_OLD_KEYS
 from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY, UNKNOWN_MEMBER
 from quorumkit.model.network import node_name
 from quorumkit.model.problems import Problem
@@ -47,8 +46,8 @@ class Contacts:
         label = self._label(ordinal)
         if error.code == "replaced" and error.authentic:
             text = "the other members refuse its keys, which were replaced after this copy of the node was made"
-            remedy = f"restore a later backup, or {_renewal(error.message)}"
-            self._refusing[ordinal] = Problem(KEYS_OUTDATED, text, remedy, needs_sync=HAS_OLD_KEYS in error.message)
+            remedy = f"restore a later backup, or {_renewal(error.old_keys)}"
+            self._refusing[ordinal] = Problem(KEYS_OUTDATED, text, remedy, needs_sync=error.old_keys is not None)
         else:  # the other node may be the one that is wrong, or may not have heard the news yet
             text = f"{label} refuses this node ({error.message})"
             self._refusing[ordinal] = Problem("refused", text, error.hint or "", label)
@@ -131,10 +130,9 @@ class Contacts:
         self._roster.see_outdated({*map(node_name, self._outdated)})
 
 
-def _renewal(refusal: str) -> str:
-    """Returns the way to new keys, given another member's reason for refusing the old ones."""
-    _, has_node_key, named = refusal.partition(HAS_OLD_KEYS)
-    if not has_node_key:
+def _renewal(named: Collection[str] | None) -> str:
+    """Returns the way to new keys, given `ErrorAnswer.old_keys`."""
+    if named is None:
         return "join in a new directory, for which a validator runs `quorumkit members invite NAME --replace`"
     # A new account comes with a new validator key. The parties approve a TM key only once all others are accepted.
     keys = [key for key in ("account" if "account" in named else "validator", "tm") if key in named]

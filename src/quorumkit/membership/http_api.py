@@ -38,7 +38,7 @@ from quorumkit.membership.messages import (
     to_wire,
 )
 from quorumkit.membership.names import Resolver
-from quorumkit.membership.refusals import MemberRefusal
+from quorumkit.membership.refusals import HAS_OLD_KEYS, MemberRefusal
 from quorumkit.membership.timeouts import ANSWER_TIMEOUT, CONNECT_TIMEOUT
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.http_server import LimitedServer, RateLimiter, ServerLimits
@@ -72,7 +72,10 @@ class ProxyError(UnreachableError):
 
 
 class RefusedError(QuorumkitError):
-    """The other node refused a request."""
+    """The other node refused a request. See `ErrorAnswer` for the fields."""
+
+    seconds_ahead: int | None = None
+    old_keys: list[str] | None = None
 
     def __init__(self, code: str, message: str, *, hint: str | None, authentic: bool) -> None:
         super().__init__(message, hint=hint)
@@ -248,7 +251,11 @@ def _refusal(content: bytes, source: str, *, authentic: bool) -> QuorumkitError:
     except ValidationError:
         return UnreachableError(f"the server at {source} is not a Quorumkit exchange")
     hint = one_line(answer.hint) if answer.hint else None
-    return RefusedError(one_line(answer.error), one_line(answer.message), hint=hint, authentic=authentic)
+    error = RefusedError(one_line(answer.error), one_line(answer.message), hint=hint, authentic=authentic)
+    error.seconds_ahead, error.old_keys = answer.seconds_ahead, answer.old_keys
+    if answer.old_keys is None and HAS_OLD_KEYS in answer.message:  # an earlier release
+        error.old_keys = answer.message.rpartition(": ")[2].split(", ")
+    return error
 
 
 def _unreachable(error: Exception, proxy: Endpoint | None) -> UnreachableError:
@@ -411,7 +418,7 @@ class ExchangeServer:
             self._handler.refused(refusal, source=source)
             if not self._refused.allow(source, time.monotonic()):
                 self._guard.drop(request.protocol)
-            problem = {"error": refusal.code, "message": refusal.message, "hint": refusal.hint}
+            problem = {"error": refusal.code, "message": refusal.message, "hint": refusal.hint, **refusal.fields}
             status, content = refusal.status, json.dumps(problem).encode()
         proof, body = seal_answer(keys, status, ticket.nonce, content)
         return web.Response(status=status, body=body, headers={ANSWER_HEADER: proof, "Content-Type": CONTENT_TYPE})
@@ -465,7 +472,7 @@ class ExchangeServer:
 
 def _plain(status: int, refusal: Refusal, message: str, headers: dict[str, str] | None = None) -> web.Response:
     """Returns an unsealed error response, for a client that has not proven the secret. It closes the connection."""
-    content = {"error": refusal.code, "message": message, "hint": refusal.hint}
+    content = {"error": refusal.code, "message": message, "hint": refusal.hint, **refusal.fields}
     response = web.json_response(content, status=status, headers=headers)
     response.force_close()
     return response

@@ -24,7 +24,7 @@ from quorumkit.membership.messages import (
     is_rotation,
     verify_document,
 )
-from quorumkit.membership.refusals import MemberRefusal
+from quorumkit.membership.refusals import HAS_OLD_KEYS, MemberRefusal
 from quorumkit.membership.replacements import ApprovalCount, Replacements
 from quorumkit.membership.welcomes import Welcomes
 from quorumkit.model.members import Member
@@ -35,9 +35,6 @@ from quorumkit.util.sealed_http import Refusal
 
 UNKNOWN_ADDRESS = "0.0.0.0"  # noqa: S104
 """Placeholder for the address of a node that is no peer of this node: permissions need only its key."""
-
-HAS_OLD_KEYS = "has keys that it has replaced since"
-"""Words of a refusal, which the names of those keys follow."""
 
 _MAX_FORMER = 20
 
@@ -306,7 +303,8 @@ class Membership:
         former = [*self.former.get(document.ordinal, ()), *([document.identity] if now < was else [])]
         outdated = _outdated_keys(document.identity, known.identity, former)
         if outdated or now < was:
-            raise MemberRefusal("replaced", f"{source}: {name} {HAS_OLD_KEYS}: {', '.join(outdated)}")
+            message = f"{source}: {name} {HAS_OLD_KEYS}: {', '.join(outdated)}"
+            raise MemberRefusal("replaced", message, old_keys=outdated)
         if self._same_keys(document):
             raise MemberRefusal("identity_changed", f"{source}: {name}'s new key belongs to another node")
         return True

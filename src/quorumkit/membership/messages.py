@@ -460,6 +460,10 @@ class ErrorAnswer(BaseModel):
     error: str = Field(max_length=40)
     message: str = Field(max_length=2000)
     hint: str | None = Field(default=None, max_length=2000)
+    seconds_ahead: int | None = None
+    """With `clock`: how far the asker's clock is ahead."""
+    old_keys: list[str] | None = None
+    """With `replaced`, if the asker still has the member's node key: the names of its other, replaced keys."""
 
 
 def to_wire(message: BaseModel) -> bytes:

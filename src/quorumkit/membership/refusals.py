@@ -48,9 +48,13 @@ REASONS: dict[Code, tuple[int, str]] = {
 }
 """The HTTP status (RFC 9110) and the hint of each code."""
 
+HAS_OLD_KEYS = "has keys that it has replaced since"
+"""Words of a refusal, which the names of those keys follow. Earlier releases send and read no field for them."""
+
 
 class MemberRefusal(Refusal):
     """A message was refused for its content."""
 
-    def __init__(self, code: Code, message: str) -> None:
+    def __init__(self, code: Code, message: str, **fields: object) -> None:
         self._describe(code, message, *REASONS[code])
+        self.fields = fields

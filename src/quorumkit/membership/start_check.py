@@ -13,6 +13,7 @@ import sys
 from pathlib import Path
 
 from quorumkit.engines.base import engine_of
+from quorumkit.engines.storage import storage_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, NodeError
 from quorumkit.membership.membership import Membership
@@ -24,6 +25,7 @@ from quorumkit.model.network import node_name
 from quorumkit.model.node_keys import PASSWORD, check_identity, load_account_key, load_identity, load_keystore
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.seal import check_still_opens, is_open, read_seal
+from quorumkit.model.stores import ANY_NODE, DAMAGE_FOUND, repair_command
 from quorumkit.node.prepare import must_create_chain, read_genesis
 from quorumkit.node.rotation import read_rotation
 from quorumkit.util.manifests import database_damage
@@ -45,8 +47,9 @@ _decrypted: set[bytes] = set()
 def check_start(directory: Path, *, chain: bool = True, thorough: bool = False) -> None:
     """Checks the files of a node, which may be running. Blocks for some milliseconds, and changes no data.
 
-    `thorough` also reads the whole payload store, and long manifests of the chain. Sealed keys are decrypted only if
-    this process has opened their seal, so the files cannot make it run a program.
+    `thorough` also reads the whole payload store, and long manifests of the chain, and heeds the damage that the
+    node's probes have found. Sealed keys are decrypted only if this process has opened their seal, so the files cannot
+    make it run a program.
 
     Raises:
         QuorumkitError: the first reason against a start, which names the file.
@@ -57,6 +60,9 @@ def check_start(directory: Path, *, chain: bool = True, thorough: bool = False) 
         _check_members(directory, record)
         read_keys(directory)
         _check_payloads(directory, record, thorough=thorough)
+        if thorough and (found := directory / DAMAGE_FOUND).exists():
+            raise CorruptFileError(f"{directory}: {one_line(found.read_text('utf-8', 'replace'), max_length=500)}")
+        _check_database(directory, PRIVATE_STATE, record, thorough=thorough)
         if chain:
             _check_chain(directory, record, thorough=thorough)
         else:
@@ -115,8 +121,16 @@ def _check_chain(directory: Path, record: NodeRecord, *, thorough: bool) -> None
         )
     must_create_chain(directory, engine, record, genesis)
     for database in dict.fromkeys([engine.chain, *engine.backup_rules(record.consensus.kind).shared]):
-        if damage := database_damage(directory / database, max_size=sys.maxsize if thorough else _SHORT_MANIFEST):
-            raise CorruptFileError(f"{directory / database}: {damage}", hint="repair the node, or restore a backup")
+        _check_database(directory, database, record, thorough=thorough)
+
+
+def _check_database(directory: Path, database: Path, record: NodeRecord, *, thorough: bool) -> None:
+    if (directory / database / "ENCRYPTED").exists():
+        return
+    if damage := database_damage(directory / database, max_size=sys.maxsize if thorough else _SHORT_MANIFEST):
+        store = storage_of(record).store_of(database)
+        hint = repair_command(ANY_NODE, store.name) if store else _RESTORE
+        raise CorruptFileError(f"{directory / database}: {damage}", hint=hint)
 
 
 def _check_payloads(directory: Path, record: NodeRecord, *, thorough: bool) -> None:

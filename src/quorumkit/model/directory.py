@@ -41,8 +41,8 @@ from quorumkit.util.addresses import HttpUrl
 from quorumkit.util.files import (
     PARTIAL,
     close_to_others,
-    private_directory,
     read_json,
+    state_directory,
     to_json,
     write_atomic,
     write_if_changed,
@@ -375,7 +375,7 @@ def locked(directory: NetworkDirectory) -> Iterator[None]:
                 hint="choose a new or empty directory",
             )
     path.mkdir(parents=True, exist_ok=True)
-    private_directory(directory.state)
+    state_directory(directory.state)
     try:
         with FileLock(directory.state / "directory.lock", timeout=_LOCK_TIMEOUT):
             yield

@@ -305,7 +305,6 @@ def private_words(status: NodeStatus, names: Mapping[str, str]) -> list[str]:
     if status.figures.get(CATCHING_UP):
         found.append("private contracts may be behind: comparing with the other parties and running what is missing")
     if (problem := status.figures.get(COMPARISON_PROBLEM)) and status.state != "removed":
-        problem = re.sub(r"\bnode\d+\b(?=, | \(| cannot)", lambda name: status.aliases.get(name[0], name[0]), problem)
         found.append(f"private contracts may be behind: could not compare with {problem}")
     if problem := status.figures.get("private_problem"):
         return [*found, f"private transactions wait: {problem}"]

@@ -14,6 +14,10 @@ ANY_NODE = "NODE"
 """Stands for a node's name in a remedy, until the node program shows the remedy."""
 SET_ASIDE = "damaged"
 """Name of the folders, such as `data/damaged`, in which a repair keeps the old files."""
+DAMAGE_FOUND = Path("data/damage-found")
+"""File with the text of a problem that spoils backups, while the node has one. It stays when the node stops."""
+PAYLOADS_LOST = Path("tm/lost")
+"""Empty file that says that the node has started with its private state, but without its payload store."""
 
 
 @dataclass(frozen=True)
@@ -25,8 +29,15 @@ class DataStore:
     """Below the node's directory. A repair moves them in this order."""
     signs: str
     """Regular expression for the reasons with which a process exits because this store is damaged."""
+    suspects: str = r"(?!)"
+    """The same for reasons that may have another cause."""
     marker: Path | None = None
     """File that asks the store's own process for the repair, if that can save a part of the content."""
+    caution: str = ""
+    """Ends the remedy, if a repair can lose something."""
+
+    def remedy(self, node: str) -> str:
+        return repair_command(node, self.name) + self.caution
 
 
 @dataclass(frozen=True)
@@ -42,6 +53,9 @@ class Storage:
     def blamed_for(self, reason: str) -> DataStore | None:
         """Returns the first store to which the reason for a process's exit points."""
         return next((each for each in self.stores if re.search(each.signs, reason, re.IGNORECASE)), None)
+
+    def suspected_for(self, reason: str) -> DataStore | None:
+        return next((each for each in self.stores if re.search(each.suspects, reason, re.IGNORECASE)), None)
 
     def store_of(self, path: Path) -> DataStore | None:
         return next((each for each in self.stores if any(map(path.is_relative_to, each.paths))), None)

@@ -60,14 +60,14 @@ async def until_unresponsive(
     Each request has a new connection, as a process can serve its old ones and accept no more. An error counts as an
     answer. Before the first answer, the client is still starting, and does not count as hung.
     """
-    await _until_answered(directory, sign)
+    await until_answered(directory, sign)
     while True:
         await asyncio.sleep(PROBE_INTERVAL)
-        if not await _ends_in_time(asyncio.create_task(_until_answered(directory, sign)), pid, on_late):
+        if not await _ends_in_time(asyncio.create_task(until_answered(directory, sign)), pid, on_late):
             return
 
 
-async def _until_answered(directory: Path, sign: LivenessProbe) -> None:
+async def until_answered(directory: Path, sign: LivenessProbe) -> None:
     while True:
         try:
             if sign.is_http:

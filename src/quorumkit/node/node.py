@@ -295,6 +295,7 @@ class Node:
     async def _prepare(self) -> Prepared | None:
         """Prepares the start; raises the errors of `Preparation.run`."""
         self.upkeep.keep_configuration()
+        self.upkeep.note_lost_payloads()
         await asyncio.to_thread(self.upkeep.allow_writing)
         if self._restarts.any:
             await asyncio.to_thread(self.upkeep.clear_scratch)

@@ -38,7 +38,7 @@ from quorumkit.node.methods import state_methods, validators_by, voting_methods
 from quorumkit.node.node import Node
 from quorumkit.node.recovery import recovery_methods
 from quorumkit.node.rules import rules_methods
-from quorumkit.util.files import private_directory
+from quorumkit.util.files import state_directory
 
 if TYPE_CHECKING:
     from quorumkit.model.control_methods import ControlMethod
@@ -115,7 +115,7 @@ def run(options: Options) -> None:
 async def _run(options: Options) -> None:
     with contextlib.ExitStack() as stack:
         try:
-            private_directory(options.state)
+            state_directory(options.state)
             stack.enter_context(FileLock(options.state / LOCK_NAME, timeout=0, mode=0o600))
         except Timeout:
             raise NodeError(f"{options.state}: another node program already runs these nodes") from None

@@ -9,8 +9,8 @@ import stat
 from pathlib import Path
 
 from quorumkit.model.node_keys import NODEKEY
-from quorumkit.model.stores import ANY_NODE, SET_ASIDE, Storage, repair_command
-from quorumkit.util.files import remove_tree, write_atomic
+from quorumkit.model.stores import ANY_NODE, PAYLOADS_LOST, SET_ASIDE, Storage
+from quorumkit.util.files import allow_writing, remove_tree, write_atomic
 from quorumkit.util.reporting import LogFunction
 
 MIN_FREE_SPACE = 64 * 1024
@@ -51,15 +51,22 @@ class Upkeep:
                     self._log("WARN", f"{name} was missing or damaged, and is written again")
 
     def allow_writing(self) -> None:
-        """Makes the databases writable, as after a copy from a read-only medium."""
+        """Makes the databases writable. Keys may be read-only on purpose."""
         for top in _OWN_FOLDERS:
             for folder, folders, names in os.walk(self._directory / top):
                 folders[:] = set(folders) - {SET_ASIDE, "keystore"}
-                for path in (Path(folder, name) for name in ("", *names) if not name.endswith(("key", ".secret"))):
-                    with contextlib.suppress(OSError):
-                        if not (mode := path.lstat().st_mode) & stat.S_IWUSR:
-                            path.chmod(mode | stat.S_IWUSR)
-                            self._log("WARN", f"{path} was read-only, and is writable again")
+                paths = (Path(folder, name) for name in ("", *names) if not name.endswith(("key", ".secret")))
+                for path in allow_writing(paths):
+                    self._log("WARN", f"{path} was read-only, and is writable again")
+
+    def note_lost_payloads(self) -> None:
+        """Call it before the transaction manager creates an empty store."""
+        stores, top = {store.name: store for store in self.storage.stores}, self._directory
+        with contextlib.suppress(OSError, KeyError):
+            file, repair = top / stores["payloads"].paths[0], stores["payloads"].marker
+            is_expected = (top / stores["private-state"].paths[0]).exists() and not (repair and (top / repair).exists())
+            if is_expected and not (file.exists() and file.stat().st_size):
+                (top / PAYLOADS_LOST).touch()
 
     def clear_scratch(self) -> None:
         """Deletes the files without value, in case one of them keeps a program from starting."""
@@ -80,8 +87,10 @@ def explain_disk_problem(reason: str, directory: Path, storage: Storage, *, free
     if _ROOM.search(reason) or free < MIN_FREE_SPACE:
         return f"{directory}: no space left on the disk: {reason} (free some space and run `quorumkit up` again)"
     if (store := storage.blamed_for(reason)) is None:
+        if can_sync and (store := storage.suspected_for(reason)):
+            return f"{reason} (if this lasts, its files may be damaged: {store.remedy(ANY_NODE)})"
         return reason
-    remedy = repair_command(ANY_NODE, store.name)
+    remedy = store.remedy(ANY_NODE)
     if store.name == "chain" and not can_sync:
         remedy = "restore it from a backup, or replace the node: quorumkit node replace"
     return f"{directory}: files on the disk are corrupted: {reason} ({remedy})"

@@ -23,7 +23,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.node.control import INFO_NAME, SOCKET_NAME, read_info
 from quorumkit.platforms.base import CONTROL_POLL, CONTROL_TIMEOUT, PROGRAMS_POLL
 from quorumkit.util.commands import without_secrets
-from quorumkit.util.files import SECRET_MODE, private_directory
+from quorumkit.util.files import SECRET_MODE, private_directory, state_directory
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import retry
 
@@ -133,7 +133,7 @@ class NodeProgram:
         """
         from filelock import FileLock, Timeout
 
-        private_directory(self.state)
+        state_directory(self.state)
         try:
             with FileLock(self.state / "start.lock", mode=SECRET_MODE, timeout=2 * CONTROL_TIMEOUT):
                 self._wait_for_abandoned_start()

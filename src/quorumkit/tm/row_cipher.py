@@ -46,7 +46,7 @@ class RowCipher:
         if stored and stored[0] != self._id:
             raise CorruptFileError(
                 f"{self._store} is encrypted, and {self._path} is missing or another key",
-                hint="restore the key from a backup; or `quorumkit node repair` has the other parties resend payloads",
+                hint="restore the key from a backup; or run `quorumkit node repair NODE payloads`",
             )
         if self._box is None or connection.execute("PRAGMA user_version").fetchone()[0] == ENCRYPTED_FORMAT:
             return

@@ -86,6 +86,23 @@ def private_directory(path: Path) -> Path:
     return path
 
 
+def allow_writing(paths: Iterable[Path]) -> list[Path]:
+    """Lets the owner write these files, as after a copy from a read-only medium. Returns those that were read-only."""
+    changed = []
+    for path in paths:
+        with contextlib.suppress(OSError):
+            if not (mode := path.lstat().st_mode) & stat.S_IWUSR:
+                path.chmod(mode | stat.S_IWUSR)
+                changed.append(path)
+    return changed
+
+
+def state_directory(path: Path) -> Path:
+    """Like `private_directory`, for locks and logs, which are of no use unless they can be written."""
+    allow_writing([*private_directory(path).glob("*.lock"), *path.glob("*.log"), *path.glob("logs/*.log")])
+    return path
+
+
 def close_to_others(path: Path) -> bool:
     """Removes all access of other users to a file, or to a directory with its content, if every user of the machine has
     access. Returns whether that was the case.

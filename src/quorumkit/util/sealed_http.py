@@ -162,7 +162,8 @@ def check_ticket(
         raise Refusal("tampered", f"{source}: a request that was modified on its way")
     skew = int(match["time"]) / 1000 - now
     if abs(skew) > CLOCK_TOLERANCE:
-        raise Refusal("clock", f"{source}: its clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} ours")
+        message = f"{source}: its clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} ours"
+        raise Refusal("clock", message, seconds_ahead=round(skew))
     nonces.add(match["nonce"], now, source)
     return RequestToken(match["nonce"], match["body"])
 
@@ -266,8 +267,10 @@ REASONS: dict[Code, tuple[int, str]] = {
 class Refusal(QuorumkitError):
     """A message from the network was refused. A protocol adds its own reasons in a subclass."""
 
-    def __init__(self, code: Code, message: str) -> None:
+    def __init__(self, code: Code, message: str, **fields: object) -> None:
+        """`fields` are sent beside the message, for the other node's code."""
         self._describe(code, message, *REASONS[code])
+        self.fields = fields
 
     def _describe(self, code: str, message: str, status: int, hint: str) -> None:
         super().__init__(message, hint=hint)

@@ -98,8 +98,8 @@ def earlier_image(monkeypatch):
 
 
 def changes(platform: FakePlatform) -> list[Any]:
-    """Returns the calls of a platform, without those that only ask for the validators."""
-    return [call for call in platform.calls if "node_validators" not in call]
+    """Returns the calls of a platform, without those that only ask."""
+    return [call for call in platform.calls if "node_validators" not in call and "node_probe" not in call]
 
 
 def signed(directory: NetworkDirectory, name: str) -> int:

@@ -229,7 +229,12 @@ async def test_client_on_another_chain_is_refused(node: Path) -> None:
         await check_first_block(cast(Rpc, Client({"hash": mainnet})), read_genesis(node), "node1", CHAIN)
 
 
-@pytest.mark.parametrize("block", [None, 7, {}, [], "0x"])
+async def test_client_without_block_0_needs_a_repair(node: Path) -> None:
+    with pytest.raises(GenesisMismatchError, match="has lost block 0"):
+        await check_first_block(cast(Rpc, Client(None)), read_genesis(node), "node1", CHAIN)
+
+
+@pytest.mark.parametrize("block", [7, {}, [], "0x"])
 async def test_client_that_answers_garbage_is_not_accepted(node: Path, block: Any) -> None:
     with pytest.raises(RpcError, match="node1: unexpected answer"):
         await check_first_block(cast(Rpc, Client(block)), read_genesis(node), "node1", CHAIN)

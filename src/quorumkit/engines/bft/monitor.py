@@ -129,7 +129,7 @@ class BftMonitor:
         if self._record.tm is None:
             return []
         return [
-            publish_private_state(self._json_rpc, self._report),
+            publish_private_state(self._json_rpc, self._report, lambda: self._record.aliases),
             MarkerAccounts(self._directory, lambda: self._record, self._report).follow(ipc),
             PartyWatch(self._record).follow(self._json_rpc, self._report),
         ]

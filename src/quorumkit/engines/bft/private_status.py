@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -31,7 +31,9 @@ _MAX_LISTED = 5  # problems of one kind; a node may have a thousand groups
 OPENING = "opening its private state"
 
 
-async def publish_private_state(socket: Path, report: ClientEvents) -> None:
+async def publish_private_state(
+    socket: Path, report: ClientEvents, aliases: Callable[[], Mapping[str, str]] = dict
+) -> None:
     """Publishes the block up to which the node has run private transactions, and the private contracts that are stopped
     because a party has another state. `socket` is that of the JSON-RPC server, which may still be starting."""
     while True:
@@ -41,7 +43,7 @@ async def publish_private_state(socket: Path, report: ClientEvents) -> None:
                 while True:
                     status = await rpc.call("quorumkit_privateStatus")
                     with expecting("quorumkit_privateStatus"):
-                        is_current = _publish(status, report)
+                        is_current = _publish(status, report, aliases())
                     with contextlib.suppress(TimeoutError):
                         async with asyncio.timeout(_PRIVATE_POLL if is_current else _RECOVERY_POLL):
                             await rpc.closed()
@@ -53,7 +55,7 @@ async def publish_private_state(socket: Path, report: ClientEvents) -> None:
         await asyncio.sleep(_RECOVERY_POLL)
 
 
-def _publish(status: Mapping[str, Any], report: ClientEvents) -> bool:
+def _publish(status: Mapping[str, Any], report: ClientEvents, aliases: Mapping[str, str]) -> bool:
     """Returns whether the node has run all its private transactions."""
     report.publish("private_block", int(status["block"]))
     report.publish("private_contracts", int(status["contracts"]))
@@ -65,7 +67,7 @@ def _publish(status: Mapping[str, Any], report: ClientEvents) -> bool:
     if "notFinal" in status:
         report.publish(NOT_FINAL, len(status["notFinal"] or ()))
     report.on_problems("private groups", group_problems(status, now=time.time()))
-    is_current = _publish_recovery(status, report) and not status.get("syncing")
+    is_current = _publish_recovery(status, report, aliases) and not status.get("syncing")
     report.publish(PRIVATE_SYNCING, _private_progress(status))
     return is_current
 
@@ -109,13 +111,14 @@ def _private_progress(status: Mapping[str, Any]) -> str | None:
     return "fetching private transactions from the other members"
 
 
-def _publish_recovery(status: Mapping[str, Any], report: ClientEvents) -> bool:
+def _publish_recovery(status: Mapping[str, Any], report: ClientEvents, aliases: Mapping[str, str]) -> bool:
     """Publishes whether the node may lack private transactions. Returns whether it has them all."""
     behind, not_compared = status.get("behind") or (), status.get("notCompared") or ()
     report.publish(CATCHING_UP, len(behind))
     report.publish(NOT_COMPARED, len(not_compared))
-    names = ", ".join(each.get("name") or each["party"] or "any member" for each in not_compared)
-    lacking = ", ".join(each.get("name") or each["party"] for each in not_compared if each.get("mayLack"))
+    labels = [aliases.get(name := each.get("name"), name) or each["party"] or "any member" for each in not_compared]
+    names = ", ".join(labels)
+    lacking = ", ".join(label for label, each in zip(labels, not_compared, strict=True) if each.get("mayLack"))
     effect = lacking and f"; contracts with {lacking} cannot be read, as this node may have missed their transactions"
     report.publish(COMPARISON_PROBLEM, f"{names} ({not_compared[0]['reason']}){effect}" if not_compared else None)
     return not behind and not not_compared

@@ -32,9 +32,15 @@ _CONSENSUS = DataStore(
     tuple(SIGNED.with_name(name) for name in ("cs.wal", "evidence.db", "state.db", "blockstore.db")),
     # Errors of LevelDB, and of databases that do not fit together (consensus/replay.go).
     r"CometBFT.*(corrupt|(Store|State)BlockHeight \(\d+\) >|could not find (validator set|block))",
+    suspects=r"^its CometBFT: .*(database|replay|runtime error|handshake)",
 )
 _LAST_VOTE = DataStore("last-vote", (SIGNED,), "reading PrivValidator state")
-_CHAIN = DataStore("chain", (Path("data/geth/triedb"), Path("data/geth/chaindata")), DATABASE_DAMAGE)
+_CHAIN = DataStore(
+    "chain",
+    (Path("data/geth/triedb"), Path("data/geth/chaindata")),
+    DATABASE_DAMAGE,
+    suspects=r"^(runtime error|Failed to (register the Ethereum service|open|repair|truncate))",
+)
 
 _SCRATCH = (
     *("data/geth/blobpool", "data/geth/nodes", "cometbft/config/addrbook.json"),
