@@ -135,12 +135,12 @@ def traffic(nodes):
     tokens = {"public": Token(first), "pair": Token(pair), "alone": Token(alone)}
     for node in nodes:  # no creation's event may arrive after the subscriptions begin
         node.receipt(first.send(to=first.account))
-    everything = {"public", "pair", "alone"}
     urls = {
-        first.url: ({"public"}, everything),
-        pair.url: ({"public", "pair"}, everything),
-        f"{first.url}/private/node2": ({"public", "pair"}, everything),
-        alone.url: ({"public", "alone"}, everything),
+        first.url: ({"public"}, {"public", "pair", "alone"}),
+        f"{first.url}/public": ({"public"}, {"public"}),
+        pair.url: ({"public", "pair"}, {"public", "pair"}),
+        f"{first.url}/private/node2": ({"public", "pair"}, {"public", "pair"}),
+        alone.url: ({"public", "alone"}, {"public", "alone"}),
         second.url: ({"public"}, {"public", "pair"}),
         group_at(second, "node1").url: ({"public", "pair"}, {"public", "pair"}),
         third.url: ({"public"}, {"public"}),
@@ -156,7 +156,10 @@ async def test_each_url_shows_one_consistent_chain(traffic, connect):
         async with connect(url) as rpc:
             blocks = await walk(rpc, traffic.blocks)
         listed = {tx["hash"]: (tx["from"], tx["to"], tx["input"]) for block in blocks for tx in block["transactions"]}
-        emitters = [{log["address"] for log in block["logs"]} for block in blocks]
+        mixed = blocks[traffic.tokens["alone"].first_block - 1 :]  # both groups exist, and are final
+        emitters = [{log["address"] for log in block["logs"]} for block in mixed]
+        for logs in (block["logs"] for block in mixed if "/private/" in url):
+            assert [int(log["logIndex"], 16) for log in logs] == list(range(len(logs)))
         assert max(map(len, emitters)) >= len(with_events), "the tokens share a block"
         for name, token in traffic.tokens.items():
             assert any(token.address in each for each in emitters) == (name in with_events), (url, name)
@@ -207,10 +210,11 @@ def test_config_has_the_groups_chain_id(traffic):
 def running_ponder(path, tokens):
     """Runs Ponder on tokens, and yields a function that returns the rows of its table, or None before it is ready."""
     [port], log = free_ports(1), path / "ponder.log"
-    settings = {
-        name: {"id": token.chain_id, "rpc": token.client.url, "address": token.address, "startBlock": token.first_block}
-        for name, token in tokens.items()
-    }
+    settings = {}
+    for name, token in tokens.items():
+        chain = tokens["private"] if name == "beside" else token  # a public token in the group's chain entry
+        settings[name] = {"id": chain.chain_id, "rpc": chain.client.url, "address": token.address}
+        settings[name]["startBlock"] = token.first_block
     # With the address of a database in its environment, Ponder would use that one.
     environment = {"PATH": os.environ["PATH"], "PONDER_TELEMETRY_DISABLED": "1", "TOKENS": json.dumps(settings)}
     command = [path / "node_modules/.bin/ponder", "start", "--schema", "test", "-H", "127.0.0.1", "-p", str(port)]
@@ -240,12 +244,12 @@ def test_ponder_indexes_a_public_and_a_private_token(network, nodes, tmp_path):
     """The tokens share blocks. Ponder backfills, and then follows through a restart and a change of parties."""
     shutil.copytree(Path(__file__).parents[1] / "data/ponder", tmp_path, dirs_exist_ok=True)
     install_or_skip("Ponder", NPM, tmp_path)  # first, or Ponder would have to trace each block of these minutes
-    tokens = {"public": Token(nodes[1]), "private": Token(group_at(nodes[1]))}
+    tokens = {"public": Token(nodes[1]), "private": Token(group_at(nodes[1])), "beside": Token(nodes[1])}
     expected = []
 
     def send_transfers():
         blocks = {name: set() for name in tokens}
-        while not blocks["public"] & blocks["private"]:
+        while not set.intersection(*blocks.values()):
             sent = {}
             for way in ("type 2", "node", "type 0", "node"):
                 for name, token in tokens.items():

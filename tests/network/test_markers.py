@@ -200,7 +200,7 @@ def test_prices_and_markers_with_a_gas_price_and_permissions(bft, tmp_path):
 
         network.on_node("permissions revoke", "node2", "--role", "send")
         wait_for_roles(node, account)
-        assert observer.nonce() == nonce == 2, "one marker and one payment"
+        assert observer.nonce() == nonce == 3, "the group's record, one marker and one payment"
 
 
 def wait_for_roles(node, account, *roles):

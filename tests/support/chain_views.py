@@ -84,6 +84,7 @@ async def _checked_block(rpc, number):
     logs = await rpc.call("eth_getLogs", {"blockHash": block_hash})
     assert logs == [log for receipt in receipts for log in receipt["logs"]]
     assert len({log["logIndex"] for log in logs}) == len(logs)
+    is_group = int(await rpc.call("eth_chainId"), 16) >= 2**50
     assert block["logsBloom"] == bloom_of(logs)
 
     for index, (transaction, receipt, trace) in enumerate(zip(transactions, receipts, traces, strict=True)):
@@ -91,11 +92,11 @@ async def _checked_block(rpc, number):
         assert place.items() <= transaction.items()
         for each in (receipt, *receipt["logs"]):
             assert (place | {"transactionHash": transaction["hash"]}).items() <= each.items()
-        await _check_transaction(rpc, transaction, receipt, trace["result"])
+        await _check_transaction(rpc, transaction, receipt, trace["result"], is_group)
     return {"header": header, "transactions": transactions, "receipts": receipts, "logs": logs, "traces": traces}
 
 
-async def _check_transaction(rpc, transaction, receipt, trace):
+async def _check_transaction(rpc, transaction, receipt, trace, is_group):
     sent, index = transaction["hash"], transaction["transactionIndex"]
     raw = await rpc.call("eth_getRawTransactionByHash", sent)
     assert f"0x{keccak256(bytes.fromhex(raw[2:])).hex()}" == sent
@@ -107,7 +108,12 @@ async def _check_transaction(rpc, transaction, receipt, trace):
     assert int(transaction["nonce"], 16) < 2**31
     assert await rpc.call("eth_getTransactionByHash", sent) | {"nonce": transaction["nonce"]} == transaction
 
-    assert await rpc.call("eth_getTransactionReceipt", sent) == receipt
+    by_hash = await rpc.call("eth_getTransactionReceipt", sent)
+    if is_group and receipt["to"] == MARKER and "publicGasUsed" in by_hash:
+        # A group's blocks have only the marker of another group's transaction. Whoever names it gets its real result.
+        assert (receipt["logs"], receipt["gasUsed"]) == ([], by_hash["publicGasUsed"])
+    else:
+        assert by_hash == receipt
     assert receipt["logsBloom"] == bloom_of(receipt["logs"])
     assert (trace["from"], trace["input"]) == (transaction["from"], transaction["input"])
     assert trace["to"] == (transaction["to"] or receipt["contractAddress"])
