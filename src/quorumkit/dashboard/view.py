@@ -269,6 +269,8 @@ def _has_key(urls: Iterable[str]) -> bool:
 
 
 _ON_THIS_MACHINE = re.compile(r"https?://(127\.0\.0\.1|localhost):")
+_OWN_ADDRESS = re.compile(r"https?://127\.(?!0\.0\.1:)")
+"""Members on one machine have the same ports at different loopback addresses."""
 
 
 def local_view_at(urls: Sequence[str], directory: NetworkDirectory) -> DirectoryView | None:
@@ -277,7 +279,8 @@ def local_view_at(urls: Sequence[str], directory: NetworkDirectory) -> Directory
     if all(_ON_THIS_MACHINE.match(url) for url in urls):
         for candidate in (directory, *(NetworkDirectory(Path(path)) for path in read_reservations())):
             with contextlib.suppress(QuorumkitError, OSError):
-                names = {port_of(node.endpoints.rpc_url): node.name for node in candidate.load().nodes}
+                known = {node.endpoints.rpc_url: node.name for node in candidate.load().nodes}
+                names = {port_of(url): name for url, name in known.items() if not _OWN_ADDRESS.match(url)}
                 if all(port_of(url) in names for url in urls):
                     return DirectoryView(candidate, only={names[port_of(url)]: url for url in urls})
     return None

@@ -12,7 +12,7 @@ import pytest
 
 from quorumkit.cli.main import run
 from quorumkit.dashboard.live import LiveNetwork
-from quorumkit.dashboard.view import UrlView
+from quorumkit.dashboard.view import UrlView, local_view_at
 from quorumkit.engines.base import Validator, ValidatorSet, Vote
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import RpcError, SpecError, UsageError
@@ -208,3 +208,11 @@ def test_only_nodes_of_one_host_may_share_a_health_url():
     check_urls(["http://a:1", "http://a:2"], ["http://a:9", "http://a:9"])
     with pytest.raises(UsageError, match="--health: a URL was given twice"):
         check_urls(["http://a:1", "http://b:1"], ["http://a:9", "http://a:9"])
+
+
+def test_network_with_the_same_port_at_another_address_is_not_shown(generated) -> None:
+    assert local_view_at(["http://localhost:10001"], generated) is not None
+    record = generated.node("node1") / "node.json"
+    record.write_text(record.read_text().replace("127.0.0.1:10001", "127.0.0.11:10001"))
+    assert local_view_at(["http://localhost:10001"], generated) is None
+    assert local_view_at(["http://localhost:10002"], generated) is not None
