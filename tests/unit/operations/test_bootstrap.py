@@ -61,6 +61,18 @@ class Case:
     def form(self, timeout: float = 10) -> list[str]:
         return asyncio.run(self.form_async(timeout))
 
+    def form_until_timeout(self) -> None:
+        """Lets each look at the nodes take 100 s on the loop's clock, so that the machine's speed does not matter."""
+        on_look = self.fake.on_look
+
+        def look_slowly(count: int) -> None:
+            on_look(count)
+            loop = asyncio.get_running_loop()
+            loop.time = lambda clock=loop.time: clock() + 100
+
+        self.fake.on_look = look_slowly
+        self.form(timeout=500)
+
 
 @pytest.fixture
 def case(tmp_path: Path) -> Case:
@@ -105,9 +117,9 @@ def test_timeout_says_what_each_node_waits_for(case: Case) -> None:
     case.fake.on_start = case.exchanging
     case.fake.on_look = lambda count: case.agree(1)
     with pytest.raises(WaitTimeoutError) as late:
-        case.form(timeout=0.05)
+        case.form_until_timeout()
     assert late.value.message == (
-        "not agreed after 0.05 s: node2 is exchanging (waits for node2); node3 is exchanging (waits for node2)"
+        "not agreed after 500 s: node2 is exchanging (waits for node2); node3 is exchanging (waits for node2)"
     )
     assert late.value.hint and "quorumkit logs NODE" in late.value.hint
     assert case.fake.runs and not has_node_records(case.directory), "the nodes keep trying"
@@ -115,7 +127,7 @@ def test_timeout_says_what_each_node_waits_for(case: Case) -> None:
 
 def test_all_nodes_are_named_if_none_started(case: Case) -> None:
     with pytest.raises(WaitTimeoutError, match=r"node1 is stopped; .*node3 is stopped"):
-        case.form(timeout=0.05)
+        case.form_until_timeout()
 
 
 def test_hanging_poll_respects_the_timeout(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
