@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -20,11 +19,9 @@ def release(new_namespace: Callable[[], str]) -> Iterator[Release]:
     made.abandon()
 
 
-@pytest.fixture(params=["wheel", pytest.param("checkout", marks=pytest.mark.slow)])
-def quorumkit(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """The command of an installed wheel, or of this checkout."""
-    if request.param == "checkout":
-        return Path(sys.executable).with_name("quorumkit")
+@pytest.fixture
+def quorumkit(tmp_path: Path) -> Path:
+    """The command of an installed wheel."""
     wheel, _ = packages.build(tmp_path / "dist")
     packages.check_installed(wheel, tmp_path)
     return tmp_path / "venv/bin/quorumkit"

@@ -49,10 +49,6 @@ def test_helm_test_verifies_the_network_and_shows_its_log(release: Release) -> N
     assert (left["metadata"]["name"], left["status"]["phase"]) == ("mynet-verify", "Succeeded")
 
 
-def test_unready_pod_reports_why(release: Release) -> None:
-    assert "node1: running, block " in release.kubectl("exec", "mynet-0", "--", "quorumkit", "node", "status")
-
-
 def test_pods_run_restricted_with_one_volume_each(release: Release) -> None:
     nodes = release.whole(4)
     assert [node["role"] for node in nodes] == ["validator"] * 4

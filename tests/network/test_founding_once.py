@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -15,7 +14,7 @@ import pytest
 from quorumkit.engines.base import Binary
 from quorumkit.model.engine import engine_profile
 from support.commands import COMMAND
-from support.networks import TIMEOUT, brought_up, eventually, quorumkit
+from support.networks import TIMEOUT, eventually, quorumkit
 from support.ports import free_ports
 
 pytestmark = pytest.mark.network
@@ -78,11 +77,3 @@ def test_mark_must_outlast_the_directory(place: str, tmp_path: Path) -> None:
     done = quorumkit("node", "run", node, "--exchange", "--join-secret-file", secret, *options)
     assert done.code == 2
     assert "absolute path outside" in " ".join(done.err.split())
-
-
-@pytest.mark.slow
-def test_founder_in_a_members_directory_keeps_its_mark_by_itself(bft: Binary, tmp_path: Path) -> None:
-    host = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}.34"
-    with brought_up(tmp_path / "ledger", "-n", "1", "--member", "bank", "--host", host) as network:
-        eventually((network.path / ".state/founded/genesis").exists, "the mark")
-        assert "second ledger" not in network.run("status").out

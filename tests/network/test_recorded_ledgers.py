@@ -133,6 +133,8 @@ def test_members_with_sealed_and_replaced_keys(tmp_path):
     with recorded("members", tmp_path) as ledger:
         bank, insurer, _ = ledger.networks
         ledger.start()
+        eventually((bank.path / ".state/founded/genesis").exists, "the founder's mark, which that commit lacked")
+        assert "second ledger" not in bank.run("status").out
         ledger.assert_waiting_transactions_run()
         ledger.rebuild_private_state()
         ledger.assert_wallet_continues()
