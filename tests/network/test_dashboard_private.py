@@ -283,12 +283,29 @@ def test_dashboard_shows_what_its_api_key_allows(network, sent, token, browser):
         assert_nothing_private(page, public, sent, token)
 
 
-def test_tables_fit_the_window(sent, page):
+def test_tables_fit_the_window(sent, token, page):
     overflowing = "all => all.filter(each => each.scrollWidth > each.clientWidth).map(each => each.ariaLabel)"
     expect(row(page, sent.call)).to_be_visible()
     for width in (800, 1024, 1100, 1200, 1300, 1440):
         page.set_viewport_size({"width": width, "height": 900})
         assert page.locator(".scroll").evaluate_all(overflowing) == [], width
+
+
+def test_amounts_stay_on_one_line(token, page):
+    """The second line of 0.000000000000000001 LOAD would read as 1 LOAD."""
+    broken = """all => all.filter(each => {
+        const range = new Range();
+        range.selectNodeContents(each);
+        return range.getBoundingClientRect().height > 1.8 * parseFloat(getComputedStyle(each).fontSize);
+    }).map(each => each.textContent)"""
+    parts = {None: ".transactions", token.last: ".logs", token.address: ".events", token.user: ".balances"}
+    for subject, part in parts.items():
+        if subject:
+            search(page, subject)
+        expect(page.locator(f"{part} .amount", has_text="LOAD").first).to_be_visible()
+        for width in (320, 730, 800, 1100, 1360):
+            page.set_viewport_size({"width": width, "height": 900})
+            assert page.locator(".digits").evaluate_all(broken) == [], (part, width)
 
 
 def test_blocked_contracts_are_in_the_banner(network, token, browser, dashboard, page):

@@ -2,11 +2,11 @@
 
 import { el } from "./dom.js";
 import { ask, state } from "./live.js";
-import { facts, heading, link, load, nodeLinks, parties, transactions } from "./details.js";
+import { etherAmount, facts, heading, link, load, nodeLinks, parties, transactions } from "./details.js";
 import { events } from "./events.js";
 import { accountTokens } from "./tokens.js";
 import { contractState, groupFacts } from "./groups.js";
-import { bytes, ether, number, short } from "./format.js";
+import { bytes, number, short } from "./format.js";
 
 // A user's private transactions have their own nonces in each group. Those of a node's account have the chain's.
 function sent({ nonce, private_sent: groups }, isNode) {
@@ -42,7 +42,7 @@ export function showAddress(place, id) {
         ["Private to", parties(address.parties)],
         ...(address.group ? groupFacts(address.group) : []),
         ["Group", address.group && link("group", address.group.id, "all contracts of this group")],
-        ["Balance", isPrivate ? null : ether(address.balance)],
+        ["Balance", isPrivate ? null : etherAmount(address.balance)],
         ["Transactions sent", isContract ? null : sent(address, Boolean(node))],
         ["Roles", isContract || !address.roles ? null : address.roles.join(", ") || "none"],
         ["Code", address.code_size ? bytes(address.code_size) : null],

@@ -45,11 +45,16 @@ export function addressLink(spelled, isWhole = false) {
 // Link to a token with its name or symbol. That is a stranger's text, which must not turn the direction of its neighbours.
 export const tokenLink = (address, text) => link("address", address, el("bdi", {}, text));
 
+// Keeps an amount's digits on one line, as the second line of 0.000000000000000001 would read as 1.
+const unbroken = (digits, ...unit) => el("span", { class: "amount" }, el("span", { class: "digits", title: digits }, digits), " ", ...unit);
+
+export const etherAmount = (wei) => unbroken(...ether(wei).split(" "));
+
 // An amount of a token in the token's units. `tokens` are those of the response, by address.
 export function amount({ token: address, amount: value }, tokens) {
   const token = tokens[address];
-  if (!token) return [`${units(value, 0)} units of `, addressLink(address)];
-  return el("span", { class: "amount" }, `${units(value, token.decimals)} `, tokenLink(address, token.symbol));
+  if (!token) return unbroken(units(value, 0), "units of ", addressLink(address));
+  return unbroken(units(value, token.decimals), tokenLink(address, token.symbol));
 }
 
 // The text of a decoded argument that is no plain address.
@@ -112,9 +117,9 @@ function recipient(row) {
 
 // The ether of a transaction, and its first transfer of a token.
 function moved(row, tokens) {
-  if (!row.transfer) return row.value === "0" ? "0" : ether(row.value);
+  if (!row.transfer) return row.value === "0" ? "0" : etherAmount(row.value);
   return [
-    row.value !== "0" && el("div", {}, ether(row.value)),
+    row.value !== "0" && el("div", {}, etherAmount(row.value)),
     amount(row.transfer, tokens),
     row.transfer_count > 1 && el("div", { class: "soft" }, `and ${number(row.transfer_count - 1)} more`),
   ];
@@ -132,11 +137,11 @@ export function transactions({ rows, tokens }, title, hasBlocks = false) {
         row.parties?.length > 0 && [" ", el("small", { class: "to" }, row.parties.map(label).join(", "))])),
     el("td", { class: "number" }, hasBlocks ? blockLink(row.block) : number(row.gas)),
     el("td", {}, addressLink(row.from)),
-    el("td", {}, recipient(row)),
-    el("td", {}, row.meaning ? sentence(row.meaning) : row.to && row.method ? el("code", {}, row.method) : ""),
+    el("td", {}, recipient(row),
+      el("div", {}, row.meaning ? sentence(row.meaning) : row.to && row.method ? el("code", {}, row.method) : "")),
     el("td", { class: "number" }, moved(row, tokens)),
   );
-  const columns = [["Transaction"], [hasBlocks ? "Block" : "Gas", "number"], ["From"], ["To"], ["Call"], ["Value", "number"]];
+  const columns = [["Transaction"], [hasBlocks ? "Block" : "Gas", "number"], ["From"], ["To and call"], ["Value", "number"]];
   return table(title, columns, el("tbody", { class: "transactions" }, rows.map(line)));
 }
 

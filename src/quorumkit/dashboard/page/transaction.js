@@ -3,9 +3,9 @@
 import { el } from "./dom.js";
 import { ask } from "./live.js";
 import {
-  addressLink, amount, badge, blockLink, decoded, facts, heading, isHidden, load, nodeLinks, parties, problem, raw, transactionLink,
+  addressLink, amount, badge, blockLink, decoded, etherAmount, facts, heading, isHidden, load, nodeLinks, parties, problem, raw, transactionLink,
 } from "./details.js";
-import { count, date, ether, number, share, short } from "./format.js";
+import { count, date, number, share, short } from "./format.js";
 
 const PAUSE = 1500; // ms between two requests for a transaction that is in no block
 
@@ -73,7 +73,7 @@ function whole(transaction) {
       ["Sent through", carrier && addressLink(carrier, true)],
       ["To", to ? addressLink(to, true) : null],
       ["Created", created ? [addressLink(created, true), " (contract)"] : null],
-      ["Value", ether(transaction.value)],
+      ["Value", etherAmount(transaction.value)],
       ["Gas", gasUsed(transaction)],
       ["Gas price", `${number(BigInt(transaction.gas_price))} wei`],
       ["Nonce", carrier ? null : number(transaction.nonce)],
