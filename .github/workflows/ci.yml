@@ -4,21 +4,26 @@ on:
   push:
     branches: [main]
   pull_request:
+  # These two run all slow tests, of which a push runs one share.
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 360 || 90 }}
     steps:
       - uses: actions/checkout@v4
         with:
+          fetch-depth: 0 # tests run earlier releases, and the number of commits chooses the share of slow tests
           persist-credentials: false
       - uses: actions/setup-python@v5
         with:
@@ -32,12 +37,12 @@ jobs:
       - name: Install the programs that tests use
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends haproxy prometheus wrk
+          sudo apt-get install --yes --no-install-recommends age haproxy prometheus softhsm2 wrk
       - name: Create a cluster
         uses: helm/kind-action@v1
         with:
           cluster_name: kind
-      - run: .ci/run
+      - run: .ci/run ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'slow' || '' }}
         env:
           QUORUMKIT_TEST_IMAGE_LOADER: kind load docker-image
       - name: Keep the reports
@@ -49,3 +54,4 @@ jobs:
             build/ci/*.log
             build/ci/*.txt
             build/ci/failures
+            build/slow

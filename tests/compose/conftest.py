@@ -12,6 +12,7 @@ import pytest
 
 from support.clique import CLIQUE
 from support.compose_projects import Bank, Built, Project, complete, quorumkit, run
+from support.required import unavailable
 
 
 def _skip_reason() -> str | None:
@@ -28,7 +29,7 @@ def _skip_reason() -> str | None:
 @pytest.fixture(scope="session")
 def engine() -> None:
     if lacking := _skip_reason():
-        pytest.skip(lacking)
+        unavailable(lacking)
 
 
 @pytest.fixture(scope="session")

@@ -63,13 +63,21 @@ def test_join_secret_is_in_no_environment_and_no_argument(project: Project) -> N
         assert secret not in json.dumps(project.container(number)["Config"])
 
 
+@pytest.fixture(scope="module")
+def recorded(project: Project) -> None:
+    """Lets `up` wait for the nodes and record them, as a share of the slow tests runs without the tests above."""
+    project.up()
+
+
 @pytest.mark.slow
+@pytest.mark.usefixtures("recorded")
 def test_container_that_comes_back_with_another_address_is_found_again(project: Project) -> None:
     with project.moved(2):
         project.verify()
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("recorded")
 def test_node_restarts_with_all_others_down(project: Project) -> None:
     key = read_node_file(project.path, "node3", "data/geth/nodekey")
     project.compose("docker compose", "stop")
@@ -81,6 +89,7 @@ def test_node_restarts_with_all_others_down(project: Project) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("recorded")
 def test_node_is_added_denied_and_removed_without_restarts(project: Project) -> None:
     before = [project.container(number)["State"]["Pid"] for number in range(1, 5)]
     assert project.on_node("node add", "--json").json["added"] == ["node5"]
@@ -95,6 +104,7 @@ def test_node_is_added_denied_and_removed_without_restarts(project: Project) -> 
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("recorded")
 def test_node_with_a_lost_disk_is_reported_and_replaced(project: Project) -> None:
     genesis, key = (project.path / "genesis.json").read_bytes(), project.record(4).identity.enode_key
     [volume] = [mount["Name"] for mount in project.container(4)["Mounts"] if mount["Type"] == "volume"]

@@ -13,6 +13,7 @@ from quorumkit.errors import EngineError
 from quorumkit.model.engine import engine_profile
 from quorumkit.util.reporting import silent
 from support.networks import RunningNetwork, destroy
+from support.required import unavailable
 
 
 @pytest.fixture(scope="session")
@@ -33,9 +34,7 @@ def bft() -> Binary:
             engine_profile("geth", "bft").default_version, override=Path(named) if named else None, progress=silent
         )
     except EngineError as error:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(f"{error.message}; {error.hint}")
+        unavailable(f"{error.message}; {error.hint}")
 
 
 @pytest.fixture

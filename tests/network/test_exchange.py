@@ -36,6 +36,7 @@ def party(geth: Binary, tmp_path: Path) -> Iterator[Callable[[int], IsolatedNetw
 
 
 @pytest.mark.smoke
+@pytest.mark.costly
 def test_up_with_exchange_ends_in_a_verified_network(new_network: Callable[[str], RunningNetwork]) -> None:
     network = new_network("bank")
     try:

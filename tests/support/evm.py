@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -45,6 +46,16 @@ class _State(PragueState):
         super().set_storage(address, slot, value)
 
 
+def _untraced(function, *arguments):
+    """Calls a function of py-evm without coverage's tracer, which makes it several times slower."""
+    tracer = sys.gettrace()
+    sys.settrace(None)
+    try:
+        return function(*arguments)
+    finally:
+        sys.settrace(tracer)
+
+
 class Evm:
     def __init__(self, alloc: Mapping[str, Mapping[str, Any]]) -> None:
         self.number, self.timestamp = 1, 1_700_000_000
@@ -71,7 +82,7 @@ class Evm:
         state.execution_context = self._block()
         message = Message(gas, target, address(sender), value, address(data), state.get_code(target))
         context = state.get_transaction_context_class()(gas_price=0, origin=address(sender))
-        done = state.computation_class.apply_message(state, message, context)
+        done = _untraced(state.computation_class.apply_message, state, message, context)
         logs = [] if done.is_error else done.get_log_entries()
         self.gas_of_last = done.get_gas_used()
         if keep:

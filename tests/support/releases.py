@@ -16,10 +16,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
 from filelock import FileLock
 
 from support.paths import ROOT
+from support.required import unavailable
 
 PREVIOUS = "85bb729df"
 """The newest commit whose nodes must work beside today's."""
@@ -52,8 +52,7 @@ def checkout(commit: str) -> Path:
 def _unpack(commit: str, folder: Path) -> None:
     archive = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True, check=False)
     if archive.returncode:
-        give_up = pytest.fail if os.environ.get("CI") else pytest.skip
-        give_up(f"this checkout lacks the commit {commit}: run `git fetch --unshallow`")
+        unavailable(f"this checkout lacks the commit {commit}: run `git fetch --unshallow`")
     partial = Path(f"{folder}.partial")
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir()

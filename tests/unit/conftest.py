@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import errno
 import ipaddress
 import os
@@ -9,14 +10,14 @@ import socket
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from quorumkit.ethereum.keystores import encrypt_key
-from quorumkit.model import node_keys, tm_keys
+from quorumkit.model import large_alloc, node_keys, tm_keys
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations.applications import developer_accounts
 from quorumkit.operations.lifecycle import url_changes  # noqa: F401 - see `isolated_ports`
@@ -96,6 +97,15 @@ def cheap_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(developer_accounts, "STANDARD_SCRYPT_N", 2)
     monkeypatch.setattr(node_keys, "encrypt_key", partial(encrypt_key, scrypt_n=2))
     monkeypatch.setattr(tm_keys, "_ARGON2", tm_keys._ARGON2 | {"memory": 32, "iterations": 1})
+
+
+_parsed = lru_cache(maxsize=256)(large_alloc.load_yaml)
+
+
+@pytest.fixture(autouse=True)
+def specs_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Reuses the parsed YAML of a spec with the same text. Parsing took a sixth of the time of the commands' tests."""
+    monkeypatch.setattr(large_alloc, "load_yaml", lambda text: copy.deepcopy(_parsed(text)))
 
 
 @pytest.fixture(autouse=True)

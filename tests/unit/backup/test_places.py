@@ -37,6 +37,8 @@ from support.object_store import READER, needs_weed, running_store
 from support.samples import bft_addresses
 from support.waiting import poll
 
+pytestmark = pytest.mark.costly
+
 IDENTITY = pyrage.x25519.Identity.generate()
 RECIPIENT = str(IDENTITY.to_public())
 TABLE = "data/geth/chaindata/000001.sst"

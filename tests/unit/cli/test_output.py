@@ -68,6 +68,7 @@ def network(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
     return tmp_path / "bank"
 
 
+@pytest.mark.costly
 def test_colours_are_used_only_when_wanted(network: Path) -> None:
     assert "\x1b[" in on_a_terminal("status", network)
     assert "\x1b[" in on_a_terminal("status", "nowhere")
@@ -84,6 +85,7 @@ def test_no_url_is_broken_at_60_columns(network: Path) -> None:
 
 
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", ">&- 2>&-"])
+@pytest.mark.costly
 def test_closed_streams_cause_no_traceback(network: Path, closed: str) -> None:
     for words, code in (("status", 0), ("status --json", 0), ("console node1 --dir", 1)):
         command = f"{sys.executable} -P -m quorumkit {words} {network} {closed}"
@@ -112,6 +114,7 @@ def test_head_ends_a_command_quietly(network: Path) -> None:
         ("status --help", False),
     ],
 )
+@pytest.mark.costly
 def test_closed_pipe_exits_like_sigpipe(network: Path, words: str, errors_too: bool) -> None:
     """The reader has gone before the first line, as `head` may on a busy machine."""
     reading, writing = os.pipe()

@@ -24,6 +24,8 @@ from quorumkit.faults.effects import Faults, FaultTarget, repair_database, reque
 from quorumkit.faults.fault import Fault
 from quorumkit.model.node_status import NodeStatus
 
+pytestmark = pytest.mark.costly
+
 ECHO = """
 import selectors, socket, sys
 ready = selectors.DefaultSelector()

@@ -24,6 +24,8 @@ from support.exchange_nodes import ExchangeNodes, Participant, form
 from support.exchange_samples import proven_of, spec_of
 from support.waiting import until
 
+pytestmark = pytest.mark.costly
+
 
 def exchange_of(each: Participant) -> Any:
     assert each.exchange is not None

@@ -28,6 +28,8 @@ from support.fake_platform import FakePlatform, FakeSocket, open_with
 from support.samples import bft_addresses, planned, spec_of
 from support.states import Account, address, hash_of
 
+pytestmark = pytest.mark.costly
+
 DEVELOPER, SPENT, TOKEN, PAIR, ALL, SAFE = (address(number) for number in range(0x101, 0x107))
 NAMES = ("node1", "node2", "node3")
 

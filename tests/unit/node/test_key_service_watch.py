@@ -68,6 +68,7 @@ def watched(tmp_path, monkeypatch):
 
 
 @needs_vault
+@pytest.mark.costly
 async def test_periodic_token_outlives_its_period(vault, watched):
     async with watched(vault.key, VAULT_TOKEN=vault.new_token(period="6s")) as node:
         await asyncio.sleep(8)

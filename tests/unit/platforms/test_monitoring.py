@@ -327,6 +327,7 @@ def test_each_alert_has_a_test_with_a_real_fault() -> None:
 
 
 @promtool
+@pytest.mark.costly
 def test_each_alert_fires_when_it_should_and_only_then(tmp_path: Path) -> None:
     (tmp_path / "rules.yaml").write_bytes(shared_file("rules.yaml"))
     tests = [

@@ -36,6 +36,7 @@ def test_sealing_again_follows_a_rotation_of_the_key(tmp_path, monkeypatch, caps
 
 
 @pytest.mark.parametrize("flags", [0, ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN], ids=["3.11", "3.13"])
+@pytest.mark.costly
 def test_intermediate_authority_without_key_usage_is_accepted_with_the_defaults_of_any_python(
     tmp_path, monkeypatch, flags
 ):

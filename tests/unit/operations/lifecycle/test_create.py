@@ -184,6 +184,7 @@ def killed_at(step: int, directory: NetworkDirectory) -> bool:
     return code == 9
 
 
+@pytest.mark.costly
 def test_run_killed_at_any_step_is_resumed_with_the_same_keys(tmp_path: Path) -> None:
     step, steps_with_keys = 1, 0
     while True:

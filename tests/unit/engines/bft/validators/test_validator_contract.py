@@ -33,6 +33,8 @@ from quorumkit.ethereum.hashing import keccak256
 from support.evm import GAS_OF_A_TRANSACTION, Evm, Outcome
 from support.paths import ROOT
 
+pytestmark = pytest.mark.costly
+
 WEEK = 7 * 24 * 3600
 VOTES_EACH = 16
 SOURCES = Path(str(files("quorumkit.engines.bft").joinpath("validators")))
