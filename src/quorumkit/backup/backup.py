@@ -266,8 +266,9 @@ def _write(
     ):
         writer = OutlineWriter(stream, copied.see, outline)
         writer.add(SUMMARY, backed_up.to_bytes())
+        outdated: set[PurePosixPath] = set()
         if backed_up.node_directory:
-            _add_launch_files(writer, directory.path, NODES / backed_up.nodes[0])
+            outdated = _add_launch_files(writer, directory.path, NODES / backed_up.nodes[0])
         else:
             home = Tree(directory.path, follows_links=True)
             home.add_to(writer, PurePosixPath(), lambda path: str(path) in TOP_LEVEL)
@@ -278,7 +279,7 @@ def _write(
                     copied.begin(f"the chain of {name}")
                     files.add_to(writer, CHAIN, lambda path: is_shared(path, rules))
                 copied.begin(name)
-                files.add_to(writer, NODES / name, lambda path: is_own(path, rules))
+                files.add_to(writer, NODES / name, lambda path: is_own(path, rules) and path not in outdated)
         if fault := outline.fault():
             raise CorruptFileError(
                 f"a node could not start from this backup: {fault}",
@@ -288,16 +289,20 @@ def _write(
     return writer.size
 
 
-def _add_launch_files(writer: Writer, node: Path, place: PurePosixPath) -> None:
-    """Adds the files outside a node's directory that the node is started with, such as the spec and the join secret."""
+def _add_launch_files(writer: Writer, node: Path, place: PurePosixPath) -> set[PurePosixPath]:
+    """Adds the files outside a node's directory that the node is started with, such as the spec and the join secret.
+    Returns their paths, at which a restored pod has older copies."""
+    added = set()
     for option, path in start_files(node).items():
         if path != node / COPIES / option:  # a restored node has it among its own files
+            added.add(PurePosixPath(COPIES / option))
             with path.open("rb") as file:
                 writer.add_file(str(place / COPIES / option), file.fileno())
     for path in (genesis_of(node), state_file_of(node)):
         if path.parent != node and path.is_file():  # Compose mounts it beside the node
             with path.open("rb") as file:
                 writer.add_file(str(place / path.name), file.fileno())
+    return added
 
 
 class _Copied:

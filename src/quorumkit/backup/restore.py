@@ -49,7 +49,7 @@ from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.operations.lifecycle.chain_copies import copy_chain, is_worth_copying
 from quorumkit.operations.network import full_name
 from quorumkit.platforms.copies import copies_of
-from quorumkit.platforms.launch import read_launch
+from quorumkit.platforms.launch import COPIES, read_launch
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.commands import reason_in
 from quorumkit.util.files import (
@@ -358,7 +358,8 @@ def _read(
     header = read_backup_header(path)
     files = 0
     with open_encrypted(header, opening) as stream, contextlib.ExitStack() as stack:
-        found = entries(stream)
+        # In earlier releases, a restored pod saved its present spec and secrets, and then those of its own backup.
+        found = entries(stream, may_repeat=lambda file: file.match(f"{NODES}/*/{COPIES}/*"))
         backed_up, size = first_summary(found, path)
         place = begin(backed_up)
         outline = stack.enter_context(Outline(backed_up, room, needs_payloads=True, only=only))

@@ -199,9 +199,9 @@ class Entry:
         return self._digest.hexdigest()
 
 
-def entries(stream: BufferedIOBase) -> Iterator[Entry]:
+def entries(stream: BufferedIOBase, may_repeat: PathFilter = lambda path: False) -> Iterator[Entry]:
     """Yields all files of a backup. If the iteration ends without an error, all files match their digests and none is
-    missing.
+    missing. Of a file that `may_repeat`, the first is yielded, and only the last has a digest.
 
     Raises:
         CorruptFileError: the backup is damaged or has unexpected content.
@@ -220,9 +220,10 @@ def entries(stream: BufferedIOBase) -> Iterator[Entry]:
         entry = Entry(head, stream)
         if head.name == DIGESTS:
             break
-        if head.name in found:
+        if head.name not in found:
+            yield entry
+        elif not may_repeat(PurePosixPath(head.name)):
             raise CorruptFileError(f"the backup has {head.name} twice", hint="use another backup")
-        yield entry
         found[head.name] = entry.finish()
     written = entry.content()
     if written != _sums(found):

@@ -10,8 +10,10 @@ from pathlib import Path
 import pyrage
 import pytest
 
+from quorumkit.backup import backup
 from quorumkit.backup.backup import back_up_running
 from quorumkit.backup.file import key_for_recipients, key_from_passphrase
+from quorumkit.backup.outline import Outline, OutlineWriter
 from quorumkit.backup.places import Series
 from quorumkit.cli.main import run
 from quorumkit.model.api_keys import ApiKey, change_keys
@@ -24,6 +26,7 @@ from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.launch import Launch
 from quorumkit.util.files import sha256_of
 from quorumkit.util.reporting import silent
+from quorumkit.util.tar import Writer
 from support.key_services import program_service
 from support.samples import bft_addresses
 
@@ -127,3 +130,19 @@ def test_restore_names_the_api_keys_and_forgets_the_checked_blocks(own, capsys):
     assert run(["restore", "disk", "volume", "--if-empty", "--identity", "identity"]) == 0
     assert "API keys of that time again: payroll" in capsys.readouterr().err
     assert not Path("volume/.state/checked.json").exists()
+
+
+@pytest.mark.parametrize("by_earlier_release", [False, True])
+def test_backup_of_a_restored_pod_restores_too(own, monkeypatch, by_earlier_release):
+    (own / "launch").mkdir()
+    (own / "launch/spec").write_text("from the first backup")
+    with monkeypatch.context() as pod:
+        pod.setenv("QUORUMKIT_NODE_DIR", str(own))
+        if by_earlier_release:  # it saved that file twice
+            add = backup._add_launch_files
+            pod.setattr(backup, "_add_launch_files", lambda *arguments: add(*arguments) & set())
+            pod.setattr(OutlineWriter, "add_from", Writer.add_from)
+            pod.setattr(Outline, "fault", lambda self: None)
+        back_up(own, -1)
+    assert restore()
+    assert Path("volume/launch/spec").read_text() == "name: ledger"
