@@ -80,6 +80,7 @@ SAMPLES: dict[str, Any] = {
     "keys.seal": "vault://vault.example/transit/key",
     "keys.offline": settings.SAMPLES["keys.offline"],
     "keys.ca": "-----BEGIN CERTIFICATE-----",
+    "backup.ca": "-----BEGIN CERTIFICATE-----",
     "backup.to": "s3://other",
     "backup.recipients": [str(pyrage.x25519.Identity.generate().to_public())],
     "backup.schedule": "0 3 * * *",
