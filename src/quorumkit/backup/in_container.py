@@ -15,12 +15,13 @@ from typing import IO, Self, cast
 from quorumkit.backup.contents import is_own, is_shared
 from quorumkit.backup.snapshot import rules_of, snapshot_of
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError
+from quorumkit.model.node_directory import NODE_VARIABLE
 from quorumkit.platforms.base import Platform
 from quorumkit.util.commands import reason_in
 from quorumkit.util.tar import Entry, Header, PathFilter, Writer, entries
+from quorumkit.util.text import read_path_variable
 
 _MODULE = "quorumkit.backup.in_container"
-_NODE = Path("/node")
 _END_OF_CHAIN = ".end-of-chain"
 _EXIT_TIMEOUT = 10.0  # seconds
 
@@ -82,9 +83,10 @@ def _python_in(platform: Platform, name: str, *arguments: str, errors: int | IO[
 
 def main() -> None:
     writer, with_chain = Writer(cast("BufferedIOBase", sys.stdout.buffer)), sys.argv[1] == "all"
+    node = read_path_variable(NODE_VARIABLE) or Path("/node")
     try:
-        rules = rules_of(_NODE)
-        with snapshot_of(_NODE, with_chain=with_chain) as files:
+        rules = rules_of(node)
+        with snapshot_of(node, with_chain=with_chain) as files:
             if with_chain:
                 files.add_to(writer, PurePosixPath(), lambda path: is_shared(path, rules))
                 writer.add(_END_OF_CHAIN, b"")

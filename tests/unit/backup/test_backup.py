@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shutil
+import sys
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -22,6 +24,7 @@ from quorumkit.model.directory import NetworkDirectory, read_network_id
 from quorumkit.model.network import NodeEndpoints
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.lifecycle.create import generate
+from quorumkit.platforms.base import Command, Storage
 from quorumkit.platforms.copies import copies_of
 from quorumkit.platforms.storage import restored_nodes
 from quorumkit.util.files import sha256_of
@@ -157,6 +160,23 @@ def test_nodes_with_own_keys_each_get_the_genesis(
     assert (tmp_path / "copy/nodes/node1/genesis.json").read_bytes() == (
         bank.node("node1") / "genesis.json"
     ).read_bytes()
+
+
+@pytest.mark.costly
+def test_container_takes_its_own_snapshot(tmp_path, backed_up, keys):
+    bank = bft_network(tmp_path / "bank", 1)
+    node, platform = bank.node("node1"), FakePlatform(bank.load(), running=True)
+    (node / CHAIN / "000001.sst").write_bytes(table := bytes(range(256)) * 10_000)
+    platform.storage = lambda names: contextlib.nullcontext({"node1": Storage(node)})
+    inside = {"QUORUMKIT_NODE_DIR": str(node)}
+    platform.command = lambda name, words, _: Command([sys.executable, *words[1:]], node, inside)
+    made = backed_up(bank, platform, online=True)
+    restore_network(made.path, keys[1], copy := NetworkDirectory(tmp_path / "copy"), silent, must_count=True)
+    assert (copy.node("node1") / CHAIN / "000001.sst").read_bytes() == table
+    made.path.unlink()
+    (node / "password").unlink()
+    with pytest.raises(NodeError, match="password is missing"):
+        backed_up(bank, platform)
 
 
 def test_backup_with_bft_stops_no_node(tmp_path, backed_up):

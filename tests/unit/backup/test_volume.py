@@ -16,6 +16,8 @@ from quorumkit.backup.file import key_for_recipients, key_from_passphrase
 from quorumkit.backup.outline import Outline, OutlineWriter
 from quorumkit.backup.places import Series
 from quorumkit.cli.main import run
+from quorumkit.membership.invitations import Invitation
+from quorumkit.membership.store import ExchangeStore, Joined
 from quorumkit.model.api_keys import ApiKey, change_keys
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import NodeDirectory
@@ -82,6 +84,18 @@ def test_other_network_of_the_same_name_is_never_restored(own, monkeypatch, tmp_
 def test_backup_must_fit_the_spec(own, spec):
     Path("spec").write_text(spec)
     assert restore(place=back_up(own, -1)) is None
+
+
+def test_invited_node_takes_only_the_member_of_its_invitation(own, monkeypatch):
+    path = back_up(own, -1)
+    monkeypatch.setenv("QUORUMKIT_INVITATION_FILE", "invitation")
+    assert restore() is None, "that is a founder"
+    monkeypatch.setattr(Outline, "fault", lambda self: None)  # this node has no other files of the exchange
+    monkeypatch.setattr(ExchangeStore, "read_joined", lambda self: Joined("insurer", 1, "", False))
+    genesis, issuer = sha256_of(own / "genesis.json"), {"host": "127.0.0.1", "port": 9546, "issuer": "ab" * 64}
+    for name, digest, fits in (("port", genesis, False), ("insurer", "0" * 64, False), ("insurer", genesis, True)):
+        Path("invitation").write_text(Invitation(name=name, secret="s" * 40, genesis=digest, **issuer).text)
+        assert bool(restore(place=path)) == fits
 
 
 def test_other_member_is_never_restored(own):
