@@ -28,6 +28,8 @@ from support.fake_chain import PERIOD, FakeChain
 from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.costly
+
 
 class OneHeadNode:
     """A node that reports one head and then nothing."""

@@ -28,6 +28,8 @@ from support.certificates import authority, certify
 from support.exchange_nodes import TIMEOUT, Client, ExchangeNodes, Participant, form
 from support.waiting import until
 
+pytestmark = pytest.mark.costly
+
 
 async def test_empty_directories_become_nodes_of_one_network(exchange_nodes) -> None:
     async with exchange_nodes(5) as nodes:
@@ -377,7 +379,6 @@ def tls_files(ca: Path, name: str, address: str = "127.0.0.1") -> TlsFiles:
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl to make certificates with")
-@pytest.mark.costly
 async def test_tls_needs_a_certificate_for_the_nodes_name_from_the_same_ca(exchange_nodes) -> None:
     async with exchange_nodes() as nodes:
         ours, theirs = authority(nodes.folder / "ours"), authority(nodes.folder / "theirs")

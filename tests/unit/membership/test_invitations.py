@@ -40,6 +40,8 @@ from support.invited_nodes import (
 )
 from support.waiting import until
 
+pytestmark = pytest.mark.costly
+
 SAMPLE = Invitation(name="insurer", secret="s" * 32, host="::1", port=9546, issuer=enode_key(1), genesis="ab" * 32)
 
 

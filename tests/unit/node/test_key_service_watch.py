@@ -21,6 +21,8 @@ from quorumkit.node.node import Node
 from quorumkit.node.sealing import seal_node
 from support.key_services import needs_vault, running_vault
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture(scope="module")
 def vault(tmp_path_factory):
@@ -68,7 +70,6 @@ def watched(tmp_path, monkeypatch):
 
 
 @needs_vault
-@pytest.mark.costly
 async def test_periodic_token_outlives_its_period(vault, watched):
     async with watched(vault.key, VAULT_TOKEN=vault.new_token(period="6s")) as node:
         await asyncio.sleep(8)

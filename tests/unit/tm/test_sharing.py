@@ -36,6 +36,8 @@ from support.payloads import (
 from support.transaction_managers import ManagerSite, Running, configure, network, places
 from support.waiting import until
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):

@@ -27,6 +27,8 @@ from quorumkit.util.reporting import silent
 from support.fake_platform import FakePlatform
 from support.samples import fixed_addresses, spec_of
 
+pytestmark = pytest.mark.costly
+
 OLD, NEW = "1.13.14", "1.13.15"
 
 

@@ -17,6 +17,8 @@ from support.fake_parties import FakeParties
 from support.operators import World, on_chain
 from support.voting_chain import Chain
 
+pytestmark = pytest.mark.costly
+
 ADMIN = "0x" + "ad" * 20
 NEW_KEY = "5e" * 64
 

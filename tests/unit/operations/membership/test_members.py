@@ -29,6 +29,8 @@ from support.fake_platform import FakePlatform
 from support.samples import endpoints_number, fixed_addresses, identity_number, planned, spec_of
 from support.voting_chain import Chain
 
+pytestmark = pytest.mark.costly
+
 
 class DirectoryPlatform(FakePlatform):
     """A fake network that follows the nodes in its directory."""

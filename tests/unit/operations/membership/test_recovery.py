@@ -46,6 +46,8 @@ from support.commands import Result
 from support.fake_platform import FakePlatform
 from support.samples import bft_addresses, fixed_addresses, spec_of
 
+pytestmark = pytest.mark.costly
+
 BLOCK, HASH = 40, "0x" + "ab" * 32
 PLAN = Path("recovery.json")
 
