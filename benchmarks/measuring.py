@@ -105,7 +105,8 @@ def running_network(
 
 def processes_of(directory: NetworkDirectory) -> list[psutil.Process]:
     """Returns the node program of a running network, and all processes of its nodes."""
-    program = psutil.Process(json.loads((directory.path / ".state" / INFO_NAME).read_bytes())["pid"])
+    (info,) = directory.path.glob(f"**/.state/{INFO_NAME}")  # a member's node has a folder of its own
+    program = psutil.Process(json.loads(info.read_bytes())["pid"])
     return [program, *program.children(recursive=True)]
 
 

@@ -59,6 +59,11 @@ def test_members_with_links_follow_the_model(tmp_path):
     live(tmp_path, "links kill_link:bank rotate_past:insurer:carrier move:bank restore:insurer:0 replace:auditor")
 
 
+@pytest.mark.slow
+def test_validators_switch_to_links_while_blocks_continue(tmp_path):
+    live(tmp_path, "switch_to_links join:member5")
+
+
 def test_members_follow_the_model(tmp_path):
     live(tmp_path, os.environ.get("QUORUMKIT_LIFE") or "2 10", os.environ.get("QUORUMKIT_LIFE_FROM"))
 

@@ -94,7 +94,7 @@ class Link:
         """
         await self._configure()
         if self._process is not None and "cannot listen" in (error := self._process.report.error):
-            raise PortError(error, hint=LISTEN_HINT)
+            raise PortError(f"{error}; {LISTEN_HINT}")  # `up` shows no hint of a node program that has exited
 
     async def follow(self, roster: Roster) -> None:
         """Connects to the roster's members, and cuts the connections of all others."""

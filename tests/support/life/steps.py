@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
 from quorumkit import __version__
@@ -217,6 +218,18 @@ class Life:
     def kill(self, name):
         kill_all(self._operators[name].network.path)
         self._start(self._operators[name])
+
+    def switch_to_links(self):
+        """Switches one member after the other, while the others keep sending."""
+        for operator in self._running:
+            edit_spec(operator.network, "member", link={"port": 8443})
+            with ThreadPoolExecutor() as threads:
+                restart = threads.submit(operator.run, "up --restart")
+                while not restart.done():
+                    checks.check_public_writes([each for each in self._running if each is not operator])
+                restart.result()
+            checks.check_problems(self.model, self._running)
+        self.model.has_links = True
 
     def kill_link(self, name):
         link_of(self._operators[name].network).kill()
