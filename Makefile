@@ -86,6 +86,7 @@ protocol: setup-dev ## Regenerate the code for CometBFT's application interface
 
 contracts: ## Recompile the contracts (needs Node.js)
 	@cd src/quorumkit/ethereum/solidity && npx --yes --package solc@0.8.28 -- node compile.mjs
+	@cd examples/settlement && npx --yes solc@0.8.28 --optimize --abi --bin -o compiled Settlement.sol
 	@cd src/quorumkit/engines/bft/validators && npx --yes --package solc@0.8.37 -- node compile.mjs
 	@cd src/quorumkit/engines/bft/rules && npx --yes --package solc@0.8.37 -- node compile.mjs
 

@@ -14,6 +14,8 @@ from random import Random
 import pytest
 
 from support.life.steps import Life
+from support.members import NAMES
+from support.releases import PREVIOUS
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft"), pytest.mark.timeout(0)]  # each wait has its limit
 
@@ -72,3 +74,10 @@ def test_members_follow_the_model(tmp_path):
 @pytest.mark.parametrize("script", FOUND.values(), ids=FOUND)
 def test_script_that_has_failed(tmp_path, script):
     live(tmp_path, script)
+
+
+@pytest.mark.slow
+def test_private_results_outlast_an_upgrade_and_absent_parties(tmp_path):
+    upgrades = [f"upgrade:{name}" for name in NAMES]
+    absences = [f"{step}:{name}" for name in NAMES[:2] for step in ("go_away", "come_back")]
+    live(tmp_path, " ".join([*upgrades, *absences, "restore:carrier:0"]), PREVIOUS)

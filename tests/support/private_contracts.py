@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from pathlib import Path
 from typing import Any
 
@@ -49,7 +48,7 @@ def all_parties_agree(network: RunningNetwork) -> int:
         reported.clear()
         try:
             for node in network.path.glob("nodes/node*"):
-                for each in asyncio.run(_digests_received_by(node)):
+                for each in ask_manager(node, "/digests?after=0")["digests"]:
                     reported.setdefault(each["contract"], []).append((each["block"], each["digest"]))
         except aiohttp.ClientConnectionError:
             return False  # a transaction manager is still starting
@@ -59,9 +58,27 @@ def all_parties_agree(network: RunningNetwork) -> int:
     return len(reported)
 
 
-async def _digests_received_by(node: Path) -> list[dict[str, Any]]:
-    with short_socket_path(node / "tm/tm.ipc") as path:
-        session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(path))
-        async with session, session.get("http://tm/digests?after=0") as answer:
-            digests: list[dict[str, Any]] = json.loads(await answer.read())["digests"]
-            return digests
+def ask_manager(node: Path, path: str, document: object = None) -> Any:
+    """Calls the private API of a node's transaction manager; with a document, by POST."""
+
+    async def call() -> Any:
+        with short_socket_path(node / "tm/tm.ipc") as socket:
+            session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(socket))
+            async with (
+                session,
+                session.request("POST" if document else "GET", f"http://tm{path}", json=document) as answer,
+            ):
+                assert answer.status == 200, await answer.text()
+                return await answer.json()
+
+    return asyncio.run(call())
+
+
+def problem_of(network: RunningNetwork, code: str) -> dict[str, Any]:
+    """Waits until `status` shows a problem with that code."""
+
+    def look() -> dict[str, Any] | None:
+        problems = (each for node in network.status().values() for each in node["problems"])
+        return next((each for each in problems if each["code"] == code), None)
+
+    return eventually(look, f"the problem {code}", pause=1)

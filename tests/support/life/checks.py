@@ -56,6 +56,7 @@ def check_problems(model, operators):
             problems = [each for each in status.get("problems") or () if each["code"] != "disk"]  # this machine's
             if model.away:  # a node that has restarted since cannot know whether it lacks that member's transactions
                 problems = [each for each in problems if "could not compare with" not in each["text"]]
+            problems = [each for each in problems if each["code"] not in model.possible_warnings]
             is_expected = operator.release or {(each["code"], each["member"]) for each in problems} == model.problems
             if status["state"] != "running" or not is_expected:
                 found[operator.name] = [status["state"], *(f"{each['code']}: {each['text']}" for each in problems)]
@@ -119,19 +120,30 @@ def check_public_writes(operators):
     return max(int(each["blockNumber"], 16) for each in receipts)
 
 
-def check_private_contract(contract, operators, random):
+def check_receipts(model, operators):
+    """Checks that each member still serves every private receipt as it first did. A new release may add fields."""
+    for operator in operators:
+        for served in model.receipts[operator.name]:
+            now = operator.ask("eth_getTransactionReceipt", served["transactionHash"])
+            assert now and served.items() <= now.items(), f"{operator.name} served {served}, and now {now}"
+
+
+def check_private_contract(model, contract, operators, random):
     parties = [each for each in operators if each.name in contract.parties]
     # A node that reports no problem must not serve an old value, so there is nothing to wait for.
     values = {each.name: value_at(each, contract.address) for each in parties}
     assert {*values.values()} == {contract.value}, (contract, values)
-    if len(parties) < len(contract.parties):  # it takes no transactions while a party is away
-        return
+    if len(parties) < len(contract.parties) and (len(parties) < 2 or not model.is_final):
+        return  # a write needs a second copy, and all parties in a group that is not final
     sender, number = random.choice(parties), random.randrange(1, 1000)
     others = sorted(contract.parties - {sender.name})
-    send(sender, to=contract.address, data=cells.call("write", number), privateFor=others)
+    receipt = send(sender, to=contract.address, data=cells.call("write", number), privateFor=others)
     contract.value = cells.after_write(contract.value, number)
     for each in parties:
         becomes(lambda each=each: value_at(each, contract.address), contract.value, f"{contract} on {each.name}")
+        model.receipts[each.name].append(each.ask("eth_getTransactionReceipt", receipt["transactionHash"]))
+    for name in contract.parties & model.away:
+        model.receipts[name].append(receipt)
     for each in operators:
         if each.name in contract.former - contract.parties:
             with contextlib.suppress(RpcError):  # it may refuse to show its old state

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from collections import defaultdict
 from dataclasses import dataclass, field
 
 MOST_MEMBERS = 6
@@ -39,6 +40,10 @@ class Model:
     backups: dict[str, int] = field(default_factory=dict)
     """Number of each member's backups."""
     contracts: list[Contract] = field(default_factory=list)
+    is_final: bool = False
+    """Whether all groups must be final, as all members have run this release at the same time."""
+    receipts: dict[str, list[dict]] = field(default_factory=lambda: defaultdict(list))
+    """The private receipts that each member must serve."""
     admins: set[str] = field(default_factory=set)
     has_permissions: bool = False
     gas_limit: int | None = None
@@ -58,6 +63,10 @@ class Model:
         absent = {("validator_absent", name) for name in self.seats - self.running}
         absent |= {("link_down", name) for name in self.away if self.has_links}
         return absent | {("member_absent", name) for name in self.away - self.seats}
+
+    @property
+    def possible_warnings(self):
+        return ["payloads_lacking"] * bool(self.away) + ["not_final"] * (not self.is_final)
 
     def shut_out(self, names):
         self.members -= names

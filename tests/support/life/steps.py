@@ -59,6 +59,7 @@ class Life:
 
     def check(self):
         model, running = self.model, self._running
+        model.is_final |= not model.outdated and not model.away
         checks.check_rosters(model, running)
         checks.check_problems(model, running)
         block = checks.check_public_writes(running)
@@ -71,7 +72,8 @@ class Life:
             for each in others:
                 checks.becomes(lambda each=each, address=address: checks.value_at(each, address), 0, "the new contract")
         for contract in model.contracts:
-            checks.check_private_contract(contract, running, self._random)
+            checks.check_private_contract(model, contract, running, self._random)
+        checks.check_receipts(model, running)
         checks.check_rules(model, running, self._any(model.running))
         for name in model.expelled & self._operators.keys():
             self._check_gets_nothing(self._operators[name], block)
@@ -203,6 +205,7 @@ class Life:
     def replace(self, name):
         self._lose_disk(name)
         self.model.sealed.discard(name)
+        self.model.receipts[name].clear()  # new keys get the state of contracts, but not their past
         result = self._run(self._operators[name], self._invite(self._operators[name], " --replace"))
         assert (result.code, f"quorumkit node replace {name}" in result.out) == (INCOMPLETE, True), result
         self._approve_keys(name)
@@ -323,6 +326,8 @@ class Life:
                     self.replace(name)
             elif keys := [key for key in re.findall(r"keys rotate --key (\w+)", said) if key not in tried]:
                 tried.add(keys[0])
+                if keys[0] == "tm":  # the backup lacks the key that opens the later payloads
+                    self.model.receipts[name].clear()
                 self.rotate(name, keys[0])
             else:
                 assert "--replace" in said and "replace" not in tried, f"{name}'s `up` names no way out: {said}"

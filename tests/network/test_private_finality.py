@@ -1,0 +1,96 @@
+"""Private results stay as they were served, and writes go on, while parties are away or lose their data."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from quorumkit.errors import RpcError
+from support.members import edit_spec, own_status, running_members, waiting_for
+from support.networks import brought_up, eventually, quorumkit
+from support.outages import OUTAGES, write_during
+from support.private_client import STORAGE, Client
+from support.private_contracts import problem_of
+
+pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
+
+
+def back_up(member, folder):
+    """Returns a function that replaces the stopped member's directory with this backup."""
+    env = {"QUORUMKIT_PASSPHRASE": "these keys guard nothing"}
+    folder.mkdir()
+    assert quorumkit("backup", member.path, "--output", folder, env=env).code == 0
+
+    def restore():
+        shutil.rmtree(member.path)
+        assert quorumkit("restore", folder, member.path, env=env).code == 0
+
+    return restore
+
+
+def client_of(member, path=""):
+    return Client(own_status(member)["rpc_url"] + path)
+
+
+def test_restored_node_waits_for_its_party_and_a_lost_payload_is_voided(tmp_path):
+    with running_members(tmp_path, 3) as (_, insurer, carrier):
+        edit_spec(insurer, "transaction_manager", copies=1)
+        insurer.up("--restart")
+        sender, private = client_of(insurer), {"privateFor": ["carrier"]}
+        contract = sender.deploy(42, **private)["contractAddress"]
+        other = client_of(carrier).deploy(1, privateFor=["bank"])
+        restore_carrier, restore_insurer = back_up(carrier, tmp_path / "c"), back_up(insurer, tmp_path / "i")
+        failed = sender.receipt(sender.send(to=contract, data="0xdeadbeef", **private))
+        missed = sender.deploy(7, **private)
+        assert failed["status"] == "0x0"
+
+        insurer.down()
+        carrier.down()
+        restore_carrier()
+        carrier.up()
+        node = client_of(carrier)
+        assert "which insurer sent" in problem_of(carrier, "group_held")["text"]
+        for request in (
+            ("eth_getTransactionReceipt", failed["transactionHash"]),
+            ("eth_getCode", missed["contractAddress"], "latest"),
+            ("eth_getStorageAt", contract, "0x0", "latest"),
+        ):
+            with pytest.raises(RpcError, match="is held"):
+                node(*request)
+        written = node.receipt(node.send(to=other["contractAddress"], data=STORAGE.set_data(2), privateFor=["bank"]))
+        assert node.stored(other["contractAddress"], written) == 2
+        assert client_of(carrier, "/public")("eth_getLogs", {"fromBlock": "0x0", "address": contract}) == []
+        insurer.up()
+        eventually(lambda: not node("quorumkit_privateStatus")["held"], "the payloads")
+        assert [node.receipt(each["transactionHash"]) for each in (failed, missed)] == [failed, missed]
+
+        carrier.down()
+        lost = sender.receipt(sender.send(to=contract, data=STORAGE.set_data(43), **private))
+        insurer.down()
+        restore_insurer()
+        for member in (insurer, carrier):
+            member.up()
+        decision = waiting_for(carrier, "void-")
+        assert f"{lost['transactionHash']} of insurer" in carrier.on_node("votes approve", decision, code=3).out
+        carrier.on_node("votes decline", decision)
+        insurer.on_node("votes approve", waiting_for(insurer, decision), code=3)
+        assert "passed" in carrier.on_node("votes approve", decision).out
+        sender, node = client_of(insurer), client_of(carrier)
+        assert node.stored(contract, lost) == 42
+        after = node.receipt(node.send(to=contract, data=STORAGE.set_data(44), privateFor=["insurer"]))
+        for party in (sender, node):
+            assert party.stored(contract, after) == 44
+            assert party.receipt(lost["transactionHash"])["status"] == "0x0"
+            assert party.receipt(missed["transactionHash"]) == missed
+        carrier.assert_invariants()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+def test_no_write_is_refused_or_lost_while_a_party_is_away(tmp_path):
+    with brought_up(tmp_path / "bank", "-n", "4", "--private") as network:
+        for outage in ("restarts", "hangs", "is down"):
+            private, _ = write_during(network, outage, OUTAGES[outage])
+            assert len(private) > 4 * OUTAGES[outage]
+        network.assert_invariants()
