@@ -26,7 +26,7 @@ from pathlib import Path
 
 from quorumkit import __version__
 from quorumkit.engines.base import Binary
-from quorumkit.engines.bft.install import COMET, GETH
+from quorumkit.engines.bft.install import COMETS, GETH
 from quorumkit.engines.binaries import CLIENTS_LIST, CLIENTS_PACKAGE, go_modules, packaged_name
 from quorumkit.engines.clique.install import GETH as CLIQUE_GETH
 from quorumkit.engines.geth_common.install import SERVER
@@ -43,7 +43,10 @@ PROGRAMS = {
         geth: ("GPL-3.0-or-later", f"https://github.com/ethereum/go-ethereum/tree/v{geth.version}, unmodified")
         for geth in (GETH, CLIQUE_GETH)
     },
-    COMET: ("Apache-2.0", f"https://github.com/cometbft/cometbft/tree/v{COMET.version}, unmodified"),
+    **{
+        comet: ("Apache-2.0", f"https://github.com/cometbft/cometbft/tree/v{comet.version}, unmodified")
+        for comet in COMETS
+    },
     SERVER: (
         "MIT, with parts of go-ethereum: LGPL-3.0-or-later",
         f"`quorumkit/engines/rpc_module` in the package quorumkit {VERSION}",

@@ -46,8 +46,9 @@ def files(image: Built) -> Iterator[tarfile.TarFile]:
 
 
 def test_image_is_small(image: Built) -> None:
-    """15 MB of the limit are for obstore, a compiled library with which nodes send backups to object stores."""
-    assert image.size < 195_000_000
+    """15 MB of the limit are for obstore, a compiled library with which nodes send backups to object stores.
+    41 MB are for the CometBFT of networks that have not switched to the newest."""
+    assert image.size < 236_000_000
 
 
 def test_labels_have_the_versions(image: Built) -> None:

@@ -192,6 +192,6 @@ def test_each_field_of_the_spec_reaches_the_pods_or_is_refused() -> None:
                 cases.append((path, values_for(before), values_for(spec)))
             except SpecError:
                 continue
-    for_commands = {"runtime", "engine.binary", "kubernetes.context", "kubernetes.namespace"}
+    for_commands = {"runtime", "engine.binary", "engine.cometbft", "kubernetes.context", "kubernetes.namespace"}
     only_warn = {"rpc.developer", "rpc.dangerous_modules", "nodes.denied"}  # `members deny` writes the last
     assert set(without_effect(cases)) - for_commands - only_warn == set()

@@ -241,6 +241,7 @@ def test_users_text_stays_text(sent, page):
 def test_rules_roles_and_votes_are_shown(token, page):
     expect(fact(page, "Fork")).to_have_text("Osaka")
     expect(fact(page, "API keys")).to_have_text("required")
+    expect(page.locator(".versions")).to_contain_text("CometBFT 0.40.")
     expect(page.locator(".transactions")).to_contain_text("A vote to set the gas limit to 2,000,000,000")
     fact(page, "Roles").get_by_role("link").click()
     expect(page.locator("tr", has_text=token.user)).to_contain_text("send, deploy")

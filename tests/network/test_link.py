@@ -45,7 +45,11 @@ def switch(member, **link):
 
 
 def problems(member):
-    return {each["code"]: each["text"] for each in own_status(member)["problems"] if each["code"] != "disk"}
+    return {
+        each["code"]: each["text"]
+        for each in own_status(member)["problems"]
+        if each["code"] not in ("disk", "switch_waits")
+    }
 
 
 def until_problem(member, code, words):

@@ -85,7 +85,7 @@ def test_verify_prints_one_line_of_text(network: RunningNetwork) -> None:
 
 def test_status_lists_every_node(network: RunningNetwork) -> None:
     answer = network.run("status", "--json").json
-    assert list(answer) == ["network", "engine", "consensus", "nodes"]
+    assert list(answer) == ["network", "engine", "consensus", "versions", "nodes"]
     assert (answer["network"], answer["engine"], answer["consensus"]) == ("bank", "geth 1.13.15", "clique")
     assert [node["name"] for node in answer["nodes"]] == NAMES
     for ordinal, node in enumerate(answer["nodes"], start=1):
@@ -104,7 +104,7 @@ def test_status_prints_a_table(network: RunningNetwork) -> None:
     assert "5 of 5 running" in lines[0]
     columns = ["NODE", "STATE", "ROLE", "BLOCK", "PEERS", "RPC", "PID", "DISK", "VALIDATOR", "ADDRESS"]
     assert lines[1].split() == columns
-    assert [line.split()[0] for line in lines[2:]] == NAMES
+    assert [line.split()[0] for line in lines[2:]] == [*NAMES, "versions:"]
 
 
 def test_status_watch_follows_new_blocks(network: RunningNetwork) -> None:

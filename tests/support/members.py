@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 from collections.abc import Collection, Iterator
 from pathlib import Path
@@ -25,10 +26,10 @@ def four_members(tmp_path: Path) -> contextlib.AbstractContextManager[list[Runni
 
 @contextlib.contextmanager
 def running_members(
-    tmp_path: Path, count: int, *, earlier: Collection[str] = (), **consensus: int
+    tmp_path: Path, count: int, *, earlier: Collection[str] = (), engine: dict[str, str] | None = None, **consensus: int
 ) -> Iterator[list[RunningNetwork]]:
     """The members in `earlier` run the previous release. `consensus` has fields of the founder's spec. By default, an
-    idle chain gets a block every 60 s."""
+    idle chain gets a block every 60 s. `engine` has fields of every member's spec."""
     members = [
         RunningNetwork(tmp_path / name / "ledger", PREVIOUS if name in earlier else None) for name in NAMES[:count]
     ]
@@ -40,13 +41,27 @@ def running_members(
             stack.callback(destroy, path)
             if name == NAMES[0]:
                 options = ["-n", "1", "--private", "--member", name, "--host", host]
-                if consensus:
+                # A new network would begin with a CometBFT that the previous release lacks.
+                own = engine or ({"cometbft": "0.40.0"} if earlier and not member.release else {})
+                if consensus or own:
                     member.run("init", *options)
                     edit_spec(member, "consensus", **consensus)
-                started = quorumkit("up", path, *([] if consensus else options), env=env)
+                    edit_spec(member, "engine", **own)
+                started = quorumkit("up", path, *([] if consensus or own else options), env=env)
             else:
                 invitation = members[0].on_node("members invite", name, "--json").json["invitation"]
-                started = quorumkit("join", path, "--invitation-file", "-", "--host", host, input=invitation, env=env)
+                (spec := path.with_name("own.yaml")).write_text(json.dumps({"engine": engine}))
+                started = quorumkit(
+                    "join",
+                    path,
+                    *(["--spec", spec] if engine else []),
+                    "--invitation-file",
+                    "-",
+                    "--host",
+                    host,
+                    input=invitation,
+                    env=env,
+                )
             assert started.code == 0, started.err
         yield members
 

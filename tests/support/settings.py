@@ -32,6 +32,7 @@ JWT = {"issuer": "https://id.example", "jwks_url": "https://id.example/keys"}
 RECIPIENT = "age1xwxvnc3ulzty5haccsdpd673ertkdwykyyng3ventlgy34caugys2j6c56"
 
 SAMPLES: dict[str, Any] = {
+    "engine.cometbft": ["0.40.2"],
     "backup": {"to": "s3://backups", "recipients": [RECIPIENT]},
     "backup.to": "s3://other",
     "backup.schedule": "0 3 * * *",

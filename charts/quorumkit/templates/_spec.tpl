@@ -17,6 +17,7 @@ engine.cache: network.engine.cache
 engine.verbosity: network.engine.verbosity
 engine.client_arguments: network.engine.clientArguments
 engine.binary: image
+engine.cometbft: image
 engine.image: image
 transaction_manager.kind: network.transactionManager
 genesis.gas_limit: network.genesis.gasLimit

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Collection, Iterable, Sequence
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -16,6 +17,7 @@ from quorumkit.model.health import DECISION_WAITS, NOT_READY, PEERS_MISSING, lab
 from quorumkit.model.network import Network, node_name
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.recovery import MISSED_RECOVERY
+from quorumkit.model.software import nodes_by_software, software_in
 from quorumkit.model.spec import NetworkSpec, dashboard_access, dashboard_endpoint, gateway_url
 from quorumkit.model.values import format_ether
 from quorumkit.util.amounts import duration_words
@@ -91,6 +93,7 @@ def statuses_json(spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> dict[str
         "consensus": spec.consensus.kind,
         **({"gateway": url} if (url := gateway_url(spec)) else {}),
         **({"dashboard": f"http://{endpoint}/"} if (endpoint := dashboard_endpoint(spec)) else {}),
+        "versions": {name: asdict(each) for name, each in software_in(statuses).items()},
         "nodes": [status.to_json() for status in statuses],
     }
 
@@ -126,6 +129,14 @@ def show_problems(statuses: Sequence[NodeStatus], *, without: Collection[str] = 
             names.setdefault(str(problem), []).append(label_of(status))
     for text, labels in names.items():
         print_line(f"{', '.join(labels)}: {text}")
+
+
+def _show_versions(statuses: Sequence[NodeStatus]) -> None:
+    """Prints one line for each combination of versions that members run."""
+    aliases = {name: alias for status in statuses for name, alias in status.aliases.items()}
+    for software, names in nodes_by_software(statuses).items():
+        is_all = not aliases and names == [status.name for status in statuses]
+        print_line(f"versions{'' if is_all else ' of ' + ', '.join(aliases.get(n, n) for n in names)}: {software}")
 
 
 def _show_tm_keys(statuses: Sequence[NodeStatus]) -> None:
@@ -194,6 +205,7 @@ def show_statuses(
         ],
     )
     _show_tm_keys(statuses)
+    _show_versions(statuses)
     show_beside(spec)
     for status in statuses:
         if status.last_backup is not None:

@@ -49,7 +49,7 @@ members.add_command(revoke)
 @nodes_argument
 @json_option
 def list_(nodes: OpenNetwork, as_json: bool) -> None:
-    """Show the members, and which nodes are denied or expelled.
+    """Show the members, their versions, and which nodes are denied or expelled.
 
     \b
     quorumkit members list
@@ -60,7 +60,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     if as_json:
         print_json({"network": nodes.spec.name, "members": [asdict(each) for each in found]})
         return
-    columns = ["NODE", "MEMBER", "IS", "ROLE", "PEERS", "ENODE"]
+    columns = ["NODE", "MEMBER", "IS", "ROLE", "PEERS", "QUORUMKIT", "CLIENT", "COMETBFT", "ENODE"]
     rows = [
         [
             each.name,
@@ -68,6 +68,9 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
             "expelled" if each.expelled else "allowed" if each.allowed else "denied",
             each.role or "-",
             str(each.peers or 0) if each.own else "-",
+            (each.versions.quorumkit or "earlier") if each.versions else "-",
+            (each.versions and each.versions.client) or "-",
+            (each.versions and each.versions.cometbft) or "-",
             each.enode or "-",
         ]
         for each in found

@@ -30,6 +30,7 @@ from quorumkit.cli.options import (
     DEFAULT_ENGINE,
     ENGINE,
     Seconds,
+    cometbft_option,
     directory_argument,
     dry_run_option,
     json_option,
@@ -85,6 +86,10 @@ def image() -> None:
     help="A client binary to use instead of building one.",
 )
 @click.option(
+    "--engine-version", metavar="VERSION", help="A patch release of the client, which is built from its source."
+)
+@cometbft_option
+@click.option(
     "--base",
     metavar="IMAGE",
     help="A Debian 12 image to build in.  [default: that of the existing image, else debian:bookworm-slim]",
@@ -93,11 +98,14 @@ def image() -> None:
 @click.option("-q", "--quiet", is_flag=True, help="Print only the image's name, for scripts.")
 @json_option
 def build(
+    *,
     directory: Path | None,
     tag: str | None,
     engine: str | None,
     consensus: str | None,
     engine_binary: Path | None,
+    engine_version: str | None,
+    cometbft: tuple[str, ...],
     base: str | None,
     again: bool,
     quiet: bool,
@@ -117,7 +125,7 @@ def build(
 
     if as_json:
         refuse_unused("with --json", "quiet")
-    if not any([directory, tag, engine, consensus, engine_binary]):
+    if not any([directory, tag, engine, consensus, engine_binary, engine_version, cometbft]):
         directory = default_project()
     with ProgressLine(quiet=as_json) as progress:
         built = build_node_image(
@@ -126,6 +134,8 @@ def build(
             engine=engine,
             consensus=consensus,
             engine_binary=engine_binary,
+            engine_version=engine_version,
+            cometbft=cometbft,
             tag=tag,
             base=base,
             again=again,
@@ -427,6 +437,7 @@ def _advice(needed: NeededRestart, directory: NetworkDirectory) -> str:
     metavar="PATH",
     help="The client binary to run from now on.",
 )
+@cometbft_option
 @click.option("--image", metavar="IMAGE", help="The image to run from now on, for nodes in containers.")
 @click.option(
     "--timeout",
@@ -440,12 +451,13 @@ def upgrade(
     directory: NetworkDirectory,
     version: str | None,
     binary: Path | None,
+    cometbft: tuple[str, ...],
     image: str | None,
     timeout: float | None,
     dry_run: bool,
     as_json: bool,
 ) -> None:
-    """Upgrade the nodes' client to another version or build, one node at a time.
+    """Upgrade the nodes' clients to another version or build, one node at a time.
 
     Blocks continue meanwhile. Nodes are upgraded from the last to the first, each only when the others are in sync. If
     a node does not start, its previous client is restored and the command stops. After an interruption, run the command
@@ -456,22 +468,27 @@ def upgrade(
 
     \b
     quorumkit upgrade
+    quorumkit upgrade --engine-version 1.17.12 --cometbft 0.40.2
     quorumkit upgrade --engine-binary ./geth --dry-run
     """
     from quorumkit.operations.lifecycle.upgrade import RequestedClient, upgrade_network
 
     with ProgressLine(quiet=as_json) as progress:
         upgraded = upgrade_network(
-            directory, RequestedClient(version, binary, image), progress, timeout=timeout, dry_run=dry_run
+            directory, RequestedClient(version, binary, image, cometbft), progress, timeout=timeout, dry_run=dry_run
         )
     if as_json:
         print_json(upgraded.to_json())
     else:
         (print_line if dry_run else print_done)(_outcome(upgraded, directory.read_spec(), dry_run=dry_run))
+        for note in upgraded.notes:
+            print_line(note)
 
 
 def _outcome(upgraded: UpgradeResult, spec: NetworkSpec, *, dry_run: bool) -> str:
     name, client, nodes = upgraded.network, upgraded.client, upgraded.nodes
+    if upgraded.cometbft:
+        client += f" and CometBFT {upgraded.cometbft}"
     if not upgraded.running:
         return f"{name}: {'would run' if dry_run else 'will run'} {client} from the next start"
     if not nodes:

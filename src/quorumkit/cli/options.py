@@ -6,6 +6,7 @@ import copy
 import functools
 import math
 import os
+import re
 import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -247,6 +248,15 @@ def _with_private_secrets(directory: NetworkDirectory) -> NetworkDirectory:
     return directory
 
 
+cometbft_option = click.option(
+    "--cometbft",
+    multiple=True,
+    metavar="VERSION|PATH",
+    callback=lambda _context, _option, given: tuple(
+        each if re.fullmatch(r"v?\d[^/]*", each) else str(Path(each).expanduser().absolute()) for each in given
+    ),
+    help="A patch release of CometBFT, which is built from its source, or a binary of one. Can be repeated.",
+)
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only show what would be done, or why it is refused.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 

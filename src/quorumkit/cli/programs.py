@@ -86,6 +86,11 @@ def exchange_options(command: Callable[..., Any]) -> Callable[..., Any]:
         ),
         ("--engine", {"type": ENGINE}, f"The client.  [default: {DEFAULT_ENGINE}]"),
         ("--consensus", {"type": CONSENSUS}, f"Consensus kind.  [default: {DEFAULT_CONSENSUS}]"),
+        (
+            "--cometbft",
+            {"metavar": "LIST"},
+            "Versions or files of CometBFT, with commas.  [default: those beside --engine-binary, or the spec's]",
+        ),
         ("--chain-id", {"type": WHOLE_NUMBER, "metavar": "ID"}, "Chain id.  [default: 1337]"),
         ("--free-gas", {"is_flag": True, "default": None}, "Make gas free."),
         ("--period", {"type": WholeDuration("s"), "metavar": "SECONDS"}, "Seconds between blocks.  [default: 1]"),

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections import defaultdict
+from collections.abc import Callable
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -23,6 +26,7 @@ from quorumkit.cli.votes import asks, confirm_final, end_if_open, outcome_json, 
 from quorumkit.errors import UsageError
 from quorumkit.model.rules import (
     AMSTERDAM,
+    AT_ONCE,
     EMPTY_BLOCK_PERIOD,
     EMPTY_BLOCK_PERIODS,
     GAS_LIMIT,
@@ -32,6 +36,8 @@ from quorumkit.model.rules import (
     RulesState,
     describe_vote,
     format_time,
+    switch_name,
+    switch_version,
 )
 
 if TYPE_CHECKING:
@@ -87,7 +93,10 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     print_line(_describe_gas_limit(state))
     if state.empty_block_period:
         print_line(_describe_empty_blocks(state))
+    for version in state.switches:
+        print_line(_describe_switch(switch_name(version), state))
     for subject, names in (
+        *((f"CometBFT {vote['version']}", vote["voters"]) for vote in shown["cometbft_votes"]),
         *((f"{AMSTERDAM} at {format_time(vote['time'])}", vote["voters"]) for vote in shown["fork_votes"]),
         *((f"a gas limit of {vote['gas_limit']:,}", vote["voters"]) for vote in shown["votes"]),
         *((f"empty blocks every {vote['seconds']} s", vote["voters"]) for vote in shown["empty_block_votes"]),
@@ -98,9 +107,12 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
 @rules.command("set")
 @click.option("--fork", type=click.Choice([AMSTERDAM]), help="The fork to move to. There is no way back.")
 @click.option(
+    "--cometbft", metavar="VERSION", help="The release that all nodes switch to together. There is no way back."
+)
+@click.option(
     "--at",
     type=_Time(),
-    help="When the fork begins: 2030-01-31T18:00Z, or seconds since 1970.  [default: once the nodes have restarted]",
+    help="When the fork or the switch comes: 2030-01-31T18:00Z, or seconds since 1970.  [default: as soon as it can]",
 )
 @click.option("--gas-limit", type=WholeRange(1, GAS_LIMITS[-1]), metavar="GAS", help="Gas of a block.")
 @click.option(
@@ -115,6 +127,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
 def set_(
     *,
     fork: str | None,
+    cometbft: str | None,
     at: int | None,
     gas_limit: int | None,
     empty_block_period: int | None,
@@ -123,7 +136,7 @@ def set_(
     yes: bool,
     as_json: bool,
 ) -> None:
-    """Vote for the next fork, another gas limit, or a period for empty blocks.
+    """Vote for the next fork, a version of CometBFT, another gas limit, or a period for empty blocks.
 
     More than half of the validators must vote for the same. A fork cannot be undone, so the command asks on a terminal.
     For a fork, the nodes restart one after the other; another vote can move its time until it has begun. The gas limit
@@ -134,17 +147,22 @@ def set_(
     quorumkit rules set --fork amsterdam
     quorumkit rules set --fork amsterdam --at 2030-01-31T18:00Z
     quorumkit rules set --gas-limit 2000000000
+    quorumkit rules set --cometbft 0.40.1
     quorumkit rules set --empty-block-period 60s
     """
     from quorumkit.operations.governance.rules import plan_fork, set_fork, set_rule
 
-    if [fork, gas_limit, empty_block_period].count(None) != 2:
+    if [fork, gas_limit, empty_block_period, cometbft].count(None) != 3:
         raise UsageError(
-            "name either --fork or --gas-limit or --empty-block-period", hint="each change has its own vote"
+            "name either --fork or --gas-limit or --empty-block-period or --cometbft",
+            hint="each change has its own vote",
         )
-    if at is not None and fork is None:
-        raise UsageError("--at is the time of a fork", hint="other changes begin as soon as their vote passes")
+    if at is not None and fork is None and cometbft is None:
+        raise UsageError(
+            "--at is the time of a fork or a switch", hint="other changes begin as soon as their vote passes"
+        )
     subject: str | None
+    describe: Callable[[RulesState], str]
     with ProgressLine(quiet=as_json) as progress:
         if gas_limit is not None:
             subject, describe = describe_vote(GAS_LIMIT, gas_limit), _describe_gas_limit
@@ -153,6 +171,12 @@ def set_(
             subject, describe = describe_vote(EMPTY_BLOCK_PERIOD, empty_block_period), _describe_empty_blocks
             seconds = max(empty_block_period, 1)  # in the contract, 0 means that there was no vote
             change = set_rule(nodes, Change(EMPTY_BLOCK_PERIOD, seconds), progress, dry_run=dry_run)
+        elif cometbft is not None:
+            switch = _switch(cometbft, at)
+            subject, describe = describe_vote(switch.name, switch.value), partial(_describe_switch, switch.name)
+            if not dry_run and asks(yes=yes, as_json=as_json):
+                confirm_final(subject)
+            change = set_rule(nodes, switch, progress, dry_run=dry_run)
         else:
             is_asked, describe = not dry_run and asks(yes=yes, as_json=as_json), _describe_fork
             fork_time = asyncio.run(plan_fork(nodes, at)) if dry_run or is_asked else None
@@ -165,10 +189,25 @@ def set_(
         result = {"would_vote_to": subject} if dry_run else outcome_json(outcome)
         print_json(result | _as_json(nodes, outcome.state))
     elif dry_run and subject:
-        print_line(f"would vote to {subject}{'; there is no way back' if fork else ''}")
+        print_line(f"would vote to {subject}{'; there is no way back' if fork or cometbft else ''}")
     elif outcome.passed:
         print_done(describe(outcome.state))
     end_if_open(outcome.decisions, as_json=as_json)
+
+
+def _switch(version: str, at: int | None) -> Change:
+    name = switch_name(version.removeprefix("v"))
+    if not switch_version(name):
+        raise UsageError(f"--cometbft: {version!r} is not a version", hint="name one such as 0.40.1")
+    if at is not None and at <= time.time():
+        raise UsageError(f"--at: {format_time(at)} is over", hint="name a later time, or none")
+    return Change(name, at or AT_ONCE)
+
+
+def _describe_switch(name: str, state: RulesState) -> str:
+    at = state.value_of(name)
+    when = f"once all members have it, or at {format_time(at)}" if at > state.time else "or later"
+    return f"CometBFT: {switch_version(name)} {when}"
 
 
 def _describe_fork(state: RulesState) -> str:
@@ -206,5 +245,12 @@ def _as_json(nodes: Nodes, state: RulesState) -> dict[str, Any]:
         "votes": [{"gas_limit": value, "voters": names} for value, names in votes[GAS_LIMIT].items()],
         "empty_block_period": state.empty_block_period,
         "empty_block_votes": [{"seconds": each, "voters": names} for each, names in votes[EMPTY_BLOCK_PERIOD].items()],
+        "cometbft_switches": state.switches,
+        "cometbft_votes": [
+            {"version": version, "time": at, "voters": names}
+            for name in votes
+            if (version := switch_version(name))
+            for at, names in votes[name].items()
+        ],
         "needed": state.needed,
     }

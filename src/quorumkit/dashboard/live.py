@@ -24,6 +24,7 @@ from quorumkit.ethereum.abi import Interfaces
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus, fault_words
+from quorumkit.model.software import nodes_by_software
 from quorumkit.node.log import ErrorReporter, restart_on_error
 from quorumkit.operations.lifecycle.nodes import validators_up
 from quorumkit.util.reporting import one_line
@@ -72,6 +73,7 @@ class LiveNetwork:
             "labels": view.labels,
             "others": [_other(each) for each in view.members if all(each.name != own.name for own in statuses)],
             "contracts": contracts,
+            "versions": [[one_line(str(each)), names] for each, names in nodes_by_software(statuses).items()],
             "votes": self._votes.current,
             "decisions": open_decisions(view, self._decisions.current, self._votes.current, rules),
             "option": view.nodes.option,

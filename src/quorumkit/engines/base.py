@@ -41,6 +41,15 @@ class Binary:
     helpers: Mapping[str, Binary] = field(default_factory=dict, hash=False)
     """Helper programs that the engine runs next to the client, by name."""
 
+    @property
+    def cometbft(self) -> dict[str, Binary]:
+        """The builds of CometBFT among the helper programs, by version."""
+        return {each.version: each for name, each in self.helpers.items() if name.partition("-")[0] == "cometbft"}
+
+    @property
+    def cometbft_digests(self) -> dict[str, str]:
+        return {version: each.sha256 for version, each in self.cometbft.items()}
+
 
 @dataclass(frozen=True)
 class BackupRules:

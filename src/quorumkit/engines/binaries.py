@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import hashlib
 import importlib.util
 import json
@@ -18,7 +19,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quorumkit import __version__
-from quorumkit.engines.base import Binary
+from quorumkit.engines.base import Binary, Installer, installer_of
 from quorumkit.engines.go_build import (
     WHEEL_SHA256,
     GoProgram,
@@ -33,6 +34,8 @@ from quorumkit.engines.go_build import (
 )
 from quorumkit.errors import EngineError, RuntimeUnavailableError
 from quorumkit.model.engine import EngineProfile
+from quorumkit.model.node_record import NodeRecord
+from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import minor_line
 from quorumkit.util.files import cache_directory, sha256_of, to_json, write_atomic
 from quorumkit.util.reporting import Finding, Progress
@@ -221,6 +224,10 @@ def _copy_path(profile: EngineProfile, version: str, image: str) -> Path:
 # Installs Go programs: selected by the user, from an installed package, from the cache, or built from source.
 
 
+Helper = GoProgram | Binary
+"""A helper program that Quorumkit installs, or one that the user selected."""
+
+
 class GoInstaller:
     """Installs a client and its helper programs. See `Installer`.
 
@@ -243,13 +250,22 @@ class GoInstaller:
         self._helpers = helpers
         self._check_named = check_named
         self._what_for = what_for
+        self.cometbft: Sequence[str] = ()
+        """See `EngineSpec.cometbft`."""
         self._check_helper = check_beside
         self.build_room: int | None = client.room + sum(program.room for program in helpers)
 
     def for_linux(self, machine: str) -> GoInstaller:
         """Returns an installer of the same programs for Linux on that processor."""
-        client, *helpers = (program.for_linux(machine) for program in (self._client, *self._helpers))
-        return GoInstaller(client, helpers, self._check_named, self._check_helper, what_for=self._what_for)
+        other = copy.copy(self)
+        other._client = self._client.for_linux(machine)
+        return other
+
+    def choosing(self, cometbft: Sequence[str]) -> GoInstaller:
+        """Returns an installer of these versions or files of CometBFT."""
+        other = copy.copy(self)
+        other.cometbft = cometbft
+        return other
 
     def findings(self) -> list[Finding]:
         programs = [self._client, *self._helpers]
@@ -258,8 +274,11 @@ class GoInstaller:
     def find(
         self, version: str, *, override: Path | None = None, image: str | None = None, alone: bool = False
     ) -> Binary | None:
-        client = self._check_named(override, version) if override else _find(self._client, version)
-        helpers = {program.name: self._find_helper(program, override) for program in self._helpers}
+        client = self._check_named(override, version) if override else find_installed(self._client, version)
+        helpers = {
+            name: each if isinstance(each, Binary) else find_installed(self._for_machine(each), each.version)
+            for name, each in self.helpers_for(override).items()
+        }
         if client is None or (None in helpers.values() and not alone):
             return None
         return replace(client, helpers={name: binary for name, binary in helpers.items() if binary})
@@ -275,8 +294,11 @@ class GoInstaller:
     ) -> Binary:
         if found := self.find(version, override=override):
             return found
-        missing = [program for program in self._helpers if self._find_helper(program, override) is None]
-        if override is None and _find(self._client, version) is None:
+        helpers = [
+            self._for_machine(each) for each in self.helpers_for(override).values() if isinstance(each, GoProgram)
+        ]
+        missing = [program for program in helpers if find_installed(program, program.version) is None]
+        if override is None and find_installed(self._client, version) is None:
             if minor_line(version) != (line := minor_line(self._client.version)):
                 raise EngineError(
                     f"engine.version: only releases of {self._client.name} {line} can be built, not {version}",
@@ -289,19 +311,31 @@ class GoInstaller:
             return found
         raise EngineError("the built programs were deleted from the cache in the meantime", hint="try again")
 
-    def _find_helper(self, program: GoProgram, client: Path | None) -> Binary | None:
+    def helpers_for(self, client: Path | None) -> dict[str, Helper]:
+        """Returns the helper programs by name. `client` is the user's own."""
+        return {program.name: self.helper_for(program, client) for program in self._helpers}
+
+    def helper_for(self, program: GoProgram, client: Path | None) -> Helper:
         """Returns a helper program: next to the user's client, or else the installed one, or from PATH."""
-        if client is not None and self._check_helper is not None:
-            named = client.absolute().with_name(program.name)
-            if named.is_file():
-                return self._check_helper(named, program)
-        if found := _find(program, program.version):
-            return found
-        on_path = shutil.which(program.name) if client is not None else None
-        return self._check_helper(Path(on_path), program) if on_path and self._check_helper else None
+        if client is None or self._check_helper is None:
+            return program
+        if (named := client.absolute().with_name(program.name)).is_file():
+            return self._check_helper(named, program)
+        on_path = None if find_installed(program, program.version) else shutil.which(program.name)
+        return self._check_helper(Path(on_path), program) if on_path else program
+
+    def _for_machine(self, program: GoProgram) -> GoProgram:
+        return replace(program, machine=self._client.machine)
 
 
-def _find(program: GoProgram, version: str) -> Binary | None:
+def installer_for(network: NetworkSpec | NodeRecord, cometbft: Sequence[str] | None = None) -> Installer:
+    """Returns the installer of the programs that a spec or a record chooses. `cometbft` replaces their choice."""
+    installer = installer_of(network.engine.kind, network.consensus.kind)
+    chosen = network.engine.cometbft if cometbft is None else cometbft
+    return installer.choosing(chosen) if chosen and isinstance(installer, GoInstaller) else installer
+
+
+def find_installed(program: GoProgram, version: str) -> Binary | None:
     """Looks in the installed package first, then in the cache. The package has programs only for this machine."""
     packaged = None if program.machine else take_packaged(program, version)
     return packaged or find_built(program, version)

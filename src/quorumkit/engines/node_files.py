@@ -29,7 +29,8 @@ from quorumkit.util.files import to_json
 
 def client_of(spec: NetworkSpec) -> ClientBuild:
     """Returns the client that the spec requests for its nodes."""
-    return ClientBuild(spec.engine.version, _client_path(spec), spec.engine.image)
+    cometbft = spec.engine.cometbft if spec.runtime == "process" else ()
+    return ClientBuild(spec.engine.version, _client_path(spec), spec.engine.image, cometbft=cometbft)
 
 
 def render_genesis(network: Network) -> bytes:
@@ -59,6 +60,7 @@ def record_of(network: Network, node: Node) -> NodeRecord:
             version=client.version,
             image=client.image,
             binary=client.binary,
+            cometbft=client.cometbft,
             state=spec.engine.state,
             cache=spec.engine.cache,
             verbosity=spec.engine.verbosity,

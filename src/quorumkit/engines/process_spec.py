@@ -91,6 +91,8 @@ class ProcessSpec:
     argv: tuple[str, ...]
     title: str = ""
     """Name in messages, such as `transaction manager`; defaults to `name`."""
+    stored_program: Callable[[Path], Path | None] = lambda directory: None
+    """Returns a program to start in place of `argv[0]`, from files in the node's directory."""
     stored_arguments: Callable[[Path], Sequence[str]] = lambda directory: ()
     """Returns further arguments at each start, from files in the node's directory."""
     environment: Mapping[str, str] = field(default_factory=dict)
@@ -121,6 +123,8 @@ class ProcessSpec:
     is_hang_message: Callable[[str], bool] = lambda line: False
     """Returns whether a line of its log says that the process has permanently stopped working although it still runs.
     The process is then killed."""
+    on_line: Callable[[Path, str], None] = lambda directory, line: None
+    """Gets the node's directory and each line of the log."""
     noise: RepeatedLine | None = None
     unlink_first: tuple[Path, ...] = ()
     """Files below the node's directory that a killed process leaves behind, and that would prevent its next start."""

@@ -61,6 +61,8 @@ MAX_RESPONSE_SIZE = 8 * 2**20
 
 _MAX_HEADER_SIZE = 4096
 _MAX_HEADERS = 64
+_AGENT = "quorumkit"
+"""The User-Agent of the releases that can switch CometBFT. Earlier ones would refuse a new field in a request."""
 
 
 class UnreachableError(QuorumkitError):
@@ -149,7 +151,7 @@ class ExchangeClient:
         route = self._route(through or to)
         url = f"{'https' if self._tls or route else 'http'}://{through or to}{path}"
         header, body, nonce = seal_request(keys, "POST", path, to_wire(request), now=self._clock())
-        headers = {"Authorization": header, "Content-Type": CONTENT_TYPE}
+        headers = {"Authorization": header, "Content-Type": CONTENT_TYPE, "User-Agent": _AGENT}
         timeout = aiohttp.ClientTimeout(total=wait + ANSWER_TIMEOUT, sock_connect=CONNECT_TIMEOUT)
         self.requests += 1
         try:
@@ -339,6 +341,10 @@ class JoinHandler(Protocol):
         """Returns the keys of the invitation with this key id, if this node has issued it."""
         ...
 
+    def check_earlier_release(self) -> None:
+        """Raises a Refusal if a node that cannot switch CometBFT could not follow the chain."""
+        ...
+
     async def answer(self, key_id: str, request: JoinRequest, *, source: str) -> JoinAnswer:
         """Raises:
         Refusal: the request is authentic, but refused.
@@ -413,6 +419,8 @@ class ExchangeServer:
         body = await self._body(request, source)
         content = open_request(keys, "POST", path, ticket, body, source=source)
         try:
+            if path == JOIN_PATH and self.invited and request.headers.get("User-Agent") != _AGENT:
+                self.invited.check_earlier_release()
             status, content = 200, to_wire(await routes[path](keys, content, source))
         except Refusal as refusal:
             self._handler.refused(refusal, source=source)

@@ -28,6 +28,7 @@ from quorumkit.membership.store import lock_json, members_json
 from quorumkit.model.membership_spec import checked_member_name
 from quorumkit.model.network import node_name
 from quorumkit.model.rules import format_time
+from quorumkit.model.versions import Versions
 from quorumkit.util.sealed_http import JoinKeys
 
 MAX_OPEN = 100
@@ -115,6 +116,13 @@ class Inviter:
             self._local.log_throttled("invitations", self._local.name, error.message)
             return None
         return issued.keys if issued else None
+
+    def check_earlier_release(self) -> None:
+        if (versions := self._local.roster.own_versions) and not Versions().has(versions.agreed):
+            raise MemberRefusal(
+                "format",
+                f"the network runs CometBFT {versions.agreed}: install Quorumkit {versions.quorumkit} or later",
+            )
 
     async def answer(self, key_id: str, request: JoinRequest, *, source: str) -> JoinAnswer:
         local, membership = self._local, self._membership

@@ -62,6 +62,7 @@ def settings_of(
     bind = parse_endpoint(options["exchange_bind"])
     p2p_bind, rpc_bind = parse_endpoint(options["p2p_bind"]), parse_endpoint(options["rpc_bind"])
     spec = _with_version_of(binary, _spec(options, directory, joined).model_copy(update={"identities": "exchanged"}))
+    spec = _with_cometbft(options.get("cometbft"), binary, spec)
     names = Names(
         bind.port,
         parse_peers(options["peers"] or "", bind.port),
@@ -149,6 +150,12 @@ def _with_version_of(binary: Path | None, spec: NetworkSpec) -> NetworkSpec:
     except EngineError:
         return spec  # the node's status reports the error
     return spec if version == spec.engine.version else changed_spec(spec, {"engine.version": version})
+
+
+def _with_cometbft(option: str | None, binary: Path | None, spec: NetworkSpec) -> NetworkSpec:
+    """Whoever names the client, such as an image or an upgrade, also chooses CometBFT in place of the spec."""
+    chosen = option.split(",") if option else [] if binary else [*spec.engine.cometbft]
+    return spec if chosen == [*spec.engine.cometbft] else changed_spec(spec, {"engine.cometbft": chosen})
 
 
 def _host(names: Names, ordinal: int) -> str:

@@ -79,7 +79,7 @@ def _spec_fields(record: NodeRecord) -> dict[str, Any]:
         "identities": "exchanged",
         "member": {"ordinal": record.ordinal},
         "nodes": {"validators": validators, "observers": max(0, highest - validators)},
-        "engine": {name: getattr(record.engine, name) for name in ("kind", "version", "state")},
+        "engine": {name: getattr(record.engine, name) for name in ("kind", "version", "state", "cometbft")},
         "consensus": {"kind": consensus.kind} | {name: pace[name] for name in consensus.spec_fields if name in pace},
         "genesis": {name: value for name, value in prices.items() if value is not None},
         "rpc": record.access.model_dump(exclude_none=True) if record.access else {},

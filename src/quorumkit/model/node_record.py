@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self
 
@@ -50,6 +50,8 @@ class EngineRecord(StrictModel):
     """The image from which the binary was taken, if the spec names one."""
     binary: Annotated[str | None, _IF_SET] = None
     """The program to run, if the user named one; relative to the node's directory."""
+    cometbft: Annotated[tuple[str, ...], _IF_SET] = ()
+    """See `EngineSpec.cometbft`. Empty in a container, whose image has the programs."""
     state: Literal["archive", "history", "pruned"]
     cache: int
     verbosity: int | None = None
@@ -141,7 +143,7 @@ class NodeRecord(StrictModel):
 
     def with_client(self, build: ClientBuild) -> NodeRecord:
         """Returns a copy of the record with another client build."""
-        client = {"version": build.version, "binary": build.binary, "image": build.image}
+        client = {"version": build.version, "binary": build.binary, "image": build.image, "cometbft": build.cometbft}
         return self.model_copy(update={"engine": self.engine.model_copy(update=client)})
 
     def with_client_arguments(self, arguments: tuple[str, ...]) -> NodeRecord:
@@ -350,7 +352,7 @@ def recorded_build(node: Path) -> ClientBuild:
         CorruptFileError: see `read_record`.
     """
     engine = read_record(node).engine
-    return ClientBuild(engine.version, engine.binary, engine.image)
+    return ClientBuild(engine.version, engine.binary, engine.image, cometbft=engine.cometbft)
 
 
 def record_build(node: Path, build: ClientBuild) -> None:
@@ -375,6 +377,14 @@ class ClientBuild:
     digest: str = ""
     """Identifies the build: the client's SHA-256; for a node in a container, its image's id; for a node in a pod, the
     image name that the cluster pulls. Empty if unknown."""
+    cometbft: tuple[str, ...] = ()
+    """The user's choice, as in the node's record."""
+    cometbft_digests: Mapping[str, str] = field(default_factory=dict, hash=False)
+    """The SHA-256 of each installed CometBFT, by version. Empty for an image, and with earlier node programs."""
+
+    def is_same(self, wanted: ClientBuild) -> bool:
+        """Returns whether this build has the programs of `wanted`."""
+        return self.digest == wanted.digest and wanted.cometbft_digests in ({}, self.cometbft_digests)
 
     def title(self, kind: str) -> str:
         """A title for messages, given the client's kind: `geth 1.17.10`, followed by the binary or image if the user
@@ -385,4 +395,5 @@ class ClientBuild:
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
         known = {each.name for each in fields(cls)}
-        return cls(**{name: item for name, item in value.items() if name in known})
+        build = cls(**{name: item for name, item in value.items() if name in known})
+        return replace(build, cometbft=tuple(build.cometbft))

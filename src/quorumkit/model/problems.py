@@ -165,6 +165,13 @@ OF_THE_CHAIN: Mapping[str, Kind] = {
     "missed_recovery": Kind(
         "the other members have applied a [recovery](../how-to/when-things-go-wrong.md) that this node lacks"
     ),
+    "blocks_rejected": Kind(
+        "its CometBFT rejects the others' blocks, and the text has its reason; a warning if blocks have come since",
+        invariant="blocks",
+    ),
+    "wrong_version": Kind("it lacks the [version of CometBFT](../how-to/upgrade.md) that the network has switched to"),
+    "member_outdated": Kind("another member lacks that version"),
+    "switch_waits": Kind("a common switch of CometBFT is still to come; the text names who is not ready", warning=True),
     "fork": Kind(
         "another member has decided another block. A node in a network of named members compares every 30 s",
         invariant="blocks",

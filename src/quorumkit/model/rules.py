@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from quorumkit.ethereum.hashing import keccak256
+from quorumkit.model.versions import VERSION
 
 PERMISSIONS = "permissions"
 """The parameter that is 1 while consensus enforces the roles of accounts."""
@@ -36,6 +37,11 @@ EMPTY_BLOCK_PERIODS = range(1, 3601)
 OSAKA = "osaka"
 AMSTERDAM = "amsterdam"
 """The fork after Osaka, and the parameter with its time in seconds since 1970."""
+
+COMETBFT = "cometbft"
+"""With a version after it (`switch_name`), the parameter with the time at which all nodes switch to that CometBFT."""
+AT_ONCE = 1
+"""Its value for a switch as soon as the vote has passed. Votes agree only if they have the same value."""
 
 RESTART_TURN = 8.0
 """Seconds that each validator has for its restart, once the time of a fork is decided."""
@@ -69,6 +75,19 @@ def expelled_in(parameters: Mapping[str, int]) -> dict[int, str]:
         for name, value in parameters.items()
         if (ordinal := expelled_ordinal(name)) and 0 < value < 2**160
     }
+
+
+def switch_name(version: str) -> str:
+    """Returns the parameter for a version of CometBFT. Earlier releases show only names of letters and digits."""
+    return COMETBFT + version.replace(".", "x")
+
+
+def switch_version(name: str) -> str | None:
+    """Reverses `switch_name`; None for other parameters."""
+    return name.removeprefix(COMETBFT).replace("x", ".") if re.fullmatch(_SWITCH, name) else None
+
+
+_SWITCH = COMETBFT + VERSION.replace(r"\.", "x")
 
 
 def enabling_value(admins: Sequence[str], accounts: Sequence[str]) -> int:
@@ -120,6 +139,13 @@ class Rule:
     """Whether the change cannot be undone."""
     is_void: Callable[[Change, RulesState], bool] = lambda change, state: False
     """Returns whether the vote would have no effect, although the parameter has another value."""
+
+
+def _switch_in_words(change: Change, label: Label) -> str:
+    switch = f"switch to CometBFT {switch_version(change.name)}"
+    return {0: f"cancel the {switch}", AT_ONCE: f"{switch} now"}.get(
+        change.value, f"{switch} by {format_time(change.value)}"
+    )
 
 
 def _admin(change: Change) -> str:
@@ -180,6 +206,14 @@ RULES = (
         feature=AMSTERDAM,
         final=True,
         is_void=lambda change, state: state.fork == AMSTERDAM or change.value <= state.time,
+    ),
+    Rule(
+        _SWITCH,
+        "cometbft-",
+        _switch_in_words,
+        id_end=lambda change: f"{switch_version(change.name)}-{change.value}".removesuffix(f"-{AT_ONCE}"),
+        feature=COMETBFT,
+        final=True,
     ),
 )
 """All kinds of votes. `quorumkit votes`, the node's count of open votes and the dashboard need only a row here."""
@@ -257,6 +291,11 @@ class RulesState:
         """The time at which Amsterdam will begin; None if it has begun, or no future time was voted for."""
         time = self.parameters.get(AMSTERDAM, 0)
         return time if self.fork != AMSTERDAM and self.time < time else None
+
+    @property
+    def switches(self) -> dict[str, int]:
+        """The times of the past and planned switches of CometBFT, by version."""
+        return {version: time for name, time in self.parameters.items() if time and (version := switch_version(name))}
 
     @property
     def voted_gas_limit(self) -> int | None:

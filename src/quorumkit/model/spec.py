@@ -496,6 +496,8 @@ def _manager_problem(spec: NetworkSpec, manager: TransactionManagerSpec, support
 def _version_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
     kind, version, consensus = spec.engine.kind, spec.engine.version, spec.consensus.kind
     first, last = profile.first_version, profile.last_version
+    if spec.engine.cometbft and consensus != "bft":
+        return f"engine.cometbft: consensus kind {consensus} does not use CometBFT; remove this field"
     if last is not None and version_numbers(version) > version_numbers(last):
         return f"engine.version: {kind} {version} cannot seal blocks; {last} is the last version that can"
     if first is not None and version_numbers(version) < version_numbers(first):

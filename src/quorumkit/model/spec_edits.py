@@ -41,8 +41,9 @@ _NOT_NODES = (
     "engine.version",
     "engine.binary",
     "engine.image",
+    "engine.cometbft",
 )
-"""Fields, or their prefixes, that need no restart of running nodes. The last three are applied by `quorumkit
+"""Fields, or their prefixes, that need no restart of running nodes. The last four are applied by `quorumkit
 upgrade`."""
 
 _OF_COMPOSE = ("gateway", "ports.gateway", "ports.health")

@@ -33,6 +33,7 @@ from quorumkit.model.values import (
     parse_integer,
     parse_wei,
 )
+from quorumkit.model.versions import VERSION
 from quorumkit.util.addresses import LOOPBACK, is_literal_address
 
 # Client settings for each node: JSON-RPC for others, and flags.
@@ -278,6 +279,14 @@ class ClientFlag:
     name: str
 
 
+def _cometbft_choice(value: Any) -> Any:
+    chosen = [str(each).removeprefix("v") for each in (value if isinstance(value, list | tuple) else [value])]
+    for each in chosen:
+        if not re.fullmatch(rf"{VERSION}|[/~][^,]+", each):
+            raise ValueError(f"{each!r} is neither a version such as 0.40.1, nor an absolute path without commas")
+    return chosen
+
+
 class EngineSpec(Part):
     """The client that the nodes run."""
 
@@ -290,6 +299,9 @@ class EngineSpec(Part):
     image: str | None = Field(default=None, pattern=IMAGE)
     """The image from which the client binary is taken, unless `engine.binary` is set. Default:
     quorumengineering/quorum:VERSION. Only with goquorum: geth is built from source."""
+    cometbft: Annotated[tuple[str, ...], BeforeValidator(_cometbft_choice)] = Field(default=(), strict=False)
+    """Patch releases of CometBFT to install, each as a version or as the absolute path of a binary: `[0.40.2]`. A node
+    runs the newest one that its network allows (docs/how-to/upgrade.md). Only with bft. Default: 0.40.1."""
     state: Literal["archive", "history", "pruned"] = "archive"
     """The state that is kept. `history` (only with bft, and its default): the state of every block, for calls, balances
     and traces. `archive`: the same, also for proofs and `export state`. `pruned`: the state of the last 128 blocks.

@@ -16,6 +16,7 @@ from prometheus_client.registry import Collector
 from quorumkit import __version__
 from quorumkit.model.health import problems_of
 from quorumkit.model.node_status import NodeStatus, without_private_details
+from quorumkit.model.software import software_in
 from quorumkit.util.certificates import expiry_of
 
 Statuses = Callable[[], Iterable[NodeStatus]]
@@ -46,6 +47,7 @@ class NodeMetrics(Collector):
         yield self._problems()
         yield from self._chain()
         yield from self._figures()
+        yield self._members()
         yield from self._processes()
         yield from self._machine()
         yield from self._disk_usage()
@@ -194,6 +196,18 @@ class NodeMetrics(Collector):
         )
         for status in self._statuses():
             info.add_metric([self._network, status.name, __version__, status.client, status.consensus], 1.0)
+        return info
+
+    def _members(self) -> Metric:
+        labels = ["network", "member", "version", "client", "cometbft"]
+        info = GaugeMetricFamily(
+            "quorumkit_member_info", "Versions of Quorumkit and the clients of each member that answers", labels=labels
+        )
+        statuses = [*self._statuses()]
+        aliases = {name: alias for status in statuses for name, alias in status.aliases.items()}
+        for name, each in software_in(statuses).items():
+            versions = [each.quorumkit or "", each.client or "", each.cometbft or ""]
+            info.add_metric([self._network, aliases.get(name, name), *versions], 1.0)
         return info
 
     def _gauge(self, name: str, text: str) -> GaugeMetricFamily:

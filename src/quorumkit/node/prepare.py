@@ -13,7 +13,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from quorumkit.engines.base import CHAIN_LOST, Binary, Engine, engine_of, installer_of
+from quorumkit.engines.base import CHAIN_LOST, Binary, Engine, engine_of
+from quorumkit.engines.binaries import installer_for
 from quorumkit.engines.go_build import hold
 from quorumkit.engines.node_files import check_state_scheme
 from quorumkit.engines.process_spec import PartSpec, ProcessSpec, TaskContext, TaskSpec, client_of
@@ -128,7 +129,7 @@ class Preparation:
         if override is None and engine.binary:
             # Resolved without following links: the node's directory may be a link to another disk.
             override = Path(os.path.normpath(self._directory.joinpath(Path(engine.binary).expanduser())))
-        installer = installer_of(engine.kind, self._record.consensus.kind)
+        installer = installer_for(self._record)
         binary = installer.find(engine.version, override=override, image=engine.image)
         if binary is None:
             raise EngineError(
@@ -141,7 +142,7 @@ class Preparation:
     def _build_of(self, binary: Binary, override: Path | None) -> ClientBuild:
         engine = self._record.engine
         named = str(override) if override else engine.binary
-        return ClientBuild(engine.version, named, engine.image, binary.sha256)
+        return ClientBuild(engine.version, named, engine.image, binary.sha256, engine.cometbft, binary.cometbft_digests)
 
     def check_identity(self) -> None:
         """Checks that the keys match the node's record."""

@@ -253,7 +253,8 @@ class Process:
         try:
             with handed_over(self._directory, self.spec.keys) as keys:
                 return await asyncio.create_subprocess_exec(
-                    *self.spec.argv,
+                    self.spec.stored_program(self._directory) or self.spec.argv[0],
+                    *self.spec.argv[1:],
                     *self.spec.stored_arguments(self._directory),
                     *keys.arguments,
                     cwd=self._directory,
@@ -278,6 +279,7 @@ class Process:
                 self._note_ready()
             if not noise.matches(line):
                 self._log.line(spec.log_prefix + line)
+            spec.on_line(self._directory, line)
             self.exit_message = spec.exit_reason(line) or self.exit_message
             if spec.is_hang_message(line):
                 self._stop_timeout = min(self._stop_timeout, HANG_STOP_TIMEOUT)  # the hang may also block a clean exit

@@ -14,6 +14,8 @@ from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.problems import ProblemList
 from quorumkit.model.roster import Attendance, ChainReading, Roster, Silence, derive_roster
+from quorumkit.model.software import versions_in
+from quorumkit.model.versions import Versions
 
 
 class LiveRoster:
@@ -44,6 +46,11 @@ class LiveRoster:
         """Ordinals of the named members to which the running consensus client has no connection."""
         peers = (each for each in self.current.members if each.alias and not each.own and not each.denied)
         return {each.ordinal for each in peers if self._connected is not None and each.name not in self._connected}
+
+    @property
+    def own_versions(self) -> Versions | None:
+        """None while the client does not run, and with an engine without CometBFT."""
+        return versions_in([self._status]).get(self._status.name)
 
     def see_record(self, record: NodeRecord) -> None:
         self._record = record

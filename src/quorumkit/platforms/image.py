@@ -16,7 +16,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from importlib import metadata
 from importlib.resources import as_file, files
@@ -81,14 +81,20 @@ class Image:
         return asdict(self)
 
 
-def image_tag(engine: str, engine_version: str) -> str:
+def image_tag(engine: str, engine_version: str, cometbft: Sequence[str] = ()) -> str:
     """Returns the tag for `image build` and for rendered files."""
-    return f"{_REPOSITORY}:{__version__.replace('+', '-')}-{engine}{engine_version}"
+    return f"{_REPOSITORY}:{__version__.replace('+', '-')}-{engine}{engine_version}{_suffix(cometbft)}"
 
 
-def chart_image_tag(engine: str, engine_version: str) -> str:
+def chart_image_tag(engine: str, engine_version: str, cometbft: Sequence[str] = ()) -> str:
     """Returns the tag that the Helm chart uses by default. It lacks the commit, which the chart cannot know."""
-    return f"{_REPOSITORY}:{__version__.partition('+')[0]}-{engine}{engine_version}"
+    return f"{_REPOSITORY}:{__version__.partition('+')[0]}-{engine}{engine_version}{_suffix(cometbft)}"
+
+
+def _suffix(cometbft: Sequence[str]) -> str:
+    """Keeps an image with a chosen CometBFT from replacing the image of other networks."""
+    names = (hashlib.sha256(each.encode()).hexdigest()[:8] if "/" in each else each for each in cometbft)
+    return "".join(f"-cometbft{name}" for name in names)
 
 
 def engine_version(labels: Mapping[str, str] | None) -> str | None:
@@ -196,7 +202,10 @@ def inputs_digest(binary: Binary, base: str) -> str:
 
 def _programs(engine: EngineProfile, binary: Binary) -> str:
     """Returns the names and versions of all programs in the image, the client first."""
-    helpers = [f"{name} {program.version}" for name, program in sorted(binary.helpers.items())]
+    helpers = [
+        f"{name.removesuffix(f'-{program.version}')} {program.version}"
+        for name, program in sorted(binary.helpers.items())
+    ]
     return " and ".join([f"{engine.kind} {binary.version}", *helpers])
 
 

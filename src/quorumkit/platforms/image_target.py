@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from quorumkit.engines.base import Binary, installer_of
-from quorumkit.engines.binaries import GoInstaller
+from quorumkit.engines.base import Binary
+from quorumkit.engines.binaries import GoInstaller, installer_for
 from quorumkit.engines.go_build import GO_ARCHITECTURES, is_this_machine
 from quorumkit.errors import EngineError, RuntimeUnavailableError
 from quorumkit.model.spec import NetworkSpec
@@ -47,12 +47,13 @@ def install_clients(spec: NetworkSpec, machine: str, override: Path | None, prog
         EngineError: the client is not available for that processor.
     """
     engine = spec.engine
-    installer = installer_of(engine.kind, spec.consensus.kind)
+    installer = installer_for(spec)
     if not is_this_machine(machine):
         # A selected or copied client is checked by running it here, so it cannot be a program for another machine.
-        if override or not isinstance(installer, GoInstaller):
+        selected = override or next((each for each in engine.cometbft if "/" in each), None)
+        if selected or not isinstance(installer, GoInstaller):
             raise EngineError(
-                f"{override or engine.kind}: cannot go into an image for Linux on {machine}, which this machine is not",
+                f"{selected or engine.kind}: cannot go into an image for Linux on {machine}, which this machine is not",
                 hint=f"build the image on Linux on {machine}; only clients built from source can be cross-compiled",
             )
         installer = installer.for_linux(machine)

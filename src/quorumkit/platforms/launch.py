@@ -28,7 +28,7 @@ _FILES = ("spec", "join-secret-file", "hosts-file", "tls-cert", "tls-key", "tls-
 _PATHS = (*_FILES, "invitation-file", "engine-binary", "tm-binary", "logs", "gateway")
 _VALUES = (
     *("peers", "peer-prefix", "peer-suffix", "first-index", "ordinal", "node-name", "host", "network-name"),
-    *("nodes", "observers", "agreed-nodes", "engine", "consensus", "chain-id", "period"),
+    *("nodes", "observers", "agreed-nodes", "engine", "cometbft", "consensus", "chain-id", "period"),
     *("exchange-bind", "p2p-bind", "p2p-port", "tm-bind", "rpc-bind", "rpc-url", "rpc-names"),
     *("health", "health-names", "remote", "admission", "founded"),
 )
@@ -117,6 +117,13 @@ class Launch:
         """Returns these options with another client; None stands for the one that Quorumkit installs."""
         others = {option: value for option, value in self.options.items() if option != "engine-binary"}
         return replace(self, options=others | ({"engine-binary": str(binary.absolute())} if binary else {}))
+
+    def with_cometbft(self, chosen: tuple[str, ...]) -> Launch:
+        """Returns these options with another choice of CometBFT. Without an exchange, the node's record has it."""
+        others = {option: value for option, value in self.options.items() if option != "cometbft"}
+        return replace(
+            self, options=others | ({"cometbft": ",".join(chosen)} if chosen and "exchange" in others else {})
+        )
 
     def restored(self) -> Launch:
         """Returns these options for a node from a backup, which has its files in `COPIES`, and may be on a machine

@@ -16,7 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorumkit.engines.base import Binary, engine_of, installer_of
+from quorumkit.engines.base import Binary, engine_of
+from quorumkit.engines.binaries import installer_for
 from quorumkit.engines.node_files import client_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import (
@@ -87,7 +88,7 @@ class ProcessPlatform:
         self.terms = PlatformTerms("node program", see, PROGRAMS_POLL)
 
     def install(self, progress: Progress | None) -> ClientBuild:
-        requested, installer = self._spec.engine, installer_of(self._engine.kind, self._spec.consensus.kind)
+        requested, installer = self._spec.engine, installer_for(self._spec)
         if progress is None:
             return self._build(self._find(requested.version, override=self._binary, image=requested.image))
         binary = installer.install(requested.version, override=self._binary, image=requested.image, progress=progress)
@@ -104,7 +105,7 @@ class ProcessPlatform:
         return self._build(binary)
 
     def _build(self, binary: Binary) -> ClientBuild:
-        build = replace(client_of(self._spec), digest=binary.sha256)
+        build = replace(client_of(self._spec), digest=binary.sha256, cometbft_digests=binary.cometbft_digests)
         return (
             replace(build, binary=str(self._binary.absolute()) if self._binary else None) if self._exchanged else build
         )
@@ -115,7 +116,7 @@ class ProcessPlatform:
         Raises:
             NotRunningError: the client is not installed.
         """
-        installer = installer_of(self._engine.kind, self._spec.consensus.kind)
+        installer = installer_for(self._spec)
         binary = installer.find(version, override=override, image=image, alone=True)
         if binary is None:
             raise NotRunningError(f"{self._engine.kind} {version} is not built yet", hint="`quorumkit up` builds it")
@@ -304,7 +305,7 @@ class ProcessPlatform:
                 if program.process():
                     await program.call("node_start", [name], wait_for_start=True)
                 else:
-                    await spawn(program, arguments(name, self._binary))
+                    await spawn(program, arguments(name, self._binary, self._spec.engine.cometbft))
                     self._started.add(program)
             started += 1
             progress("starting node programs", started, len(self._programs))
@@ -318,9 +319,9 @@ class ProcessPlatform:
             raise
         return not was_running
 
-    def _own_arguments(self) -> Callable[[str, Path | None], list[str]]:
-        """Chooses the ports. Returns a function that returns a node program's arguments, for a node's name and its
-        client binary."""
+    def _own_arguments(self) -> Callable[[str, Path | None, Sequence[str]], list[str]]:
+        """Chooses the ports. Returns a function that returns a node program's arguments, for a node's name, its
+        client binary and its choice of CometBFT."""
         secret = ensure_join_secret(self._directory.path)
         places = (
             {name: self._member_ports().arguments for name in self._programs} if self._spec.member else self._places()
@@ -328,13 +329,14 @@ class ProcessPlatform:
         health = (self._spec.member and self._spec.ports.health) or 0
         mark = prepare_founding_mark(self._directory, self._spec)
 
-        def arguments(name: str, binary: Path | None) -> list[str]:
+        def arguments(name: str, binary: Path | None, cometbft: Sequence[str]) -> list[str]:
             return [
                 *("--logs", str(self._logs_of(name).absolute()), "--health", f"{LOOPBACK}:{health}", "--exchange"),
                 *("--spec", str(self._directory.spec.absolute()), "--join-secret-file", str(secret.absolute())),
                 *places[name],
                 *(["--founded", str(mark.absolute())] if mark else []),
                 *([_BINARY, str(binary.absolute())] if binary else []),
+                *(["--cometbft", ",".join(cometbft)] if cometbft else []),
             ]
 
         return arguments
@@ -409,7 +411,7 @@ class ProcessPlatform:
             program = self._programs[name]
             with program.starting_or_stopping():
                 await program.end(lambda nodes: None)
-                await spawn(program, arguments(name, binary))
+                await spawn(program, arguments(name, binary, build.cometbft))
                 self._started.add(program)
 
     def command(

@@ -12,6 +12,7 @@ from pathlib import Path
 import psutil
 
 from quorumkit.engines.base import Binary, installer_of
+from quorumkit.engines.binaries import installer_for
 from quorumkit.engines.node_files import client_of
 from quorumkit.errors import NotRunningError, RpcError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -91,11 +92,14 @@ class SingleNodePlatform:
     def install(self, progress: Progress | None) -> ClientBuild:
         self.launch()
         named = str(self._binary.absolute()) if self._binary else None
-        return replace(client_of(self._spec), binary=named, digest=self._client(self._binary, progress).sha256)
+        found = self._client(self._binary, progress)
+        return replace(
+            client_of(self._spec), binary=named, digest=found.sha256, cometbft_digests=found.cometbft_digests
+        )
 
     def _client(self, override: Path | None, progress: Progress | None) -> Binary:
         """Returns the spec's client. With `progress`, installs what is missing of it and of its helper programs."""
-        requested, installer = self._spec.engine, installer_of(self._spec.engine.kind, self._spec.consensus.kind)
+        requested, installer = self._spec.engine, installer_for(self._spec)
         if progress:
             return installer.install(requested.version, override=override, image=requested.image, progress=progress)
         if found := installer.find(requested.version, override=override, image=requested.image, alone=True):
@@ -156,7 +160,7 @@ class SingleNodePlatform:
         installer = installer_of(self._spec.engine.kind, self._spec.consensus.kind)
         override = Path(build.binary) if build.binary else None
         found = await asyncio.to_thread(installer.find, build.version, override=override, image=build.image, alone=True)
-        launch = self.launch().with_client(found.path if found else override)
+        launch = self.launch().with_client(found.path if found else override).with_cometbft(build.cometbft)
         with self._program.starting_or_stopping():
             await self._program.end(lambda _: None)
             launch.write(self._path)

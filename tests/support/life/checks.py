@@ -54,6 +54,7 @@ def check_problems(model, operators):
         for operator in operators:
             status = operator.status
             problems = [each for each in status.get("problems") or () if each["code"] != "disk"]  # this machine's
+            problems = [each for each in problems if each["code"] != "switch_waits"]  # begun by an earlier release
             if model.away:  # a node that has restarted since cannot know whether it lacks that member's transactions
                 problems = [each for each in problems if "could not compare with" not in each["text"]]
             problems = [each for each in problems if each["code"] not in model.possible_warnings]

@@ -10,6 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
 from quorumkit import __version__
+from quorumkit.engines.bft.install import COMET
+from quorumkit.engines.bft.versions.switch import SETTLING
 from quorumkit.errors import RpcError
 from support import cells
 from support.key_services import program_service
@@ -259,6 +261,12 @@ class Life:
         self.model.outdated.remove(name)
         self._operators[name].run("up --restart")
         assert self._operators[name].status["version"] == __version__
+        if not self.model.outdated and self.model.running == self.model.members:  # or it would interrupt a later step
+
+            def has_switched(operator):
+                return {each["cometbft"] for each in operator.status["figures"].get("versions", ())} == {COMET.version}
+
+            eventually(lambda: all(map(has_switched, self._running)), "the switch", pause=5, timeout=SETTLING + 120)
 
     # Parts of several steps.
 

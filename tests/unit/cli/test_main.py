@@ -290,7 +290,7 @@ def test_status_of_a_stopped_network(capsys: Capture) -> None:
     capsys.readouterr()
     assert run(["status", "bank", "--json"]) == 0
     answer = json.loads(capsys.readouterr().out)
-    assert list(answer) == ["network", "engine", "consensus", "nodes"]
+    assert list(answer) == ["network", "engine", "consensus", "versions", "nodes"]
     for node in answer["nodes"]:
         assert (node["state"], node["block"], node["peers"], node["pid"]) == ("stopped", None, None, None)
     assert run(["status", "bank"]) == 0

@@ -64,7 +64,7 @@ def test_up_and_verify_shows_both(platform: FakePlatform, capsys: Capture) -> No
     assert "holds 42 on all 4 nodes at block 5, with the same hash" in out.splitlines()[-1]
     with_clients(platform)
     answer = json.loads(printed(capsys, "up", "bank", "--verify", "--json"))
-    assert list(answer) == ["network", "engine", "consensus", "nodes", "verify"]
+    assert list(answer) == ["network", "engine", "consensus", "versions", "nodes", "verify"]
     assert answer["verify"]["ok"] is True
 
 
@@ -397,11 +397,12 @@ def test_network_image_is_built_with_its_client(
     )
     assert built[0] == ("bank:1", "geth", ("1.13.15", None), {"base": None, "again": False, "machine": "x86_64"})
     binary = Path("client").absolute()
+    monkeypatch.setattr(image.installer_of("goquorum"), "version_of", lambda _: "24.4.0")
     answer = json.loads(
         printed(capsys, "image", "build", "--engine", "goquorum", "--engine-binary", "client", "--json")
     )
     assert answer["tag"].startswith("quorumkit/node:")
-    assert built[1][1:3] == ("goquorum", ("24.4.1", binary))
+    assert built[1][1:3] == ("goquorum", ("24.4.0", binary))
     assert run(["image", "build", "--dir", str(generated.path), "--engine", "goquorum"]) == 2
     assert "its engine is geth, not goquorum" in capsys.readouterr().err
     printed(capsys, "image", "build", *CLIQUE)

@@ -18,6 +18,7 @@ SPEC = parse_spec({"name": "bank"})
 FAKE_GO = """#!/bin/sh
 test "$1" = env && echo go1.26.0 && exit
 test "$1" = mod && exit
+test "$1" = list && echo "$3 v0.40.0" && exit
 while test "$1" != -o; do shift; done
 echo "$GOOS/$GOARCH cgo=$CGO_ENABLED cc=$CC" > "$2"
 """

@@ -340,7 +340,7 @@ class AnyVersionInstaller(FakeInstaller):
 async def test_node_restarts_with_another_build(
     generated: NetworkDirectory, programs: list[Program], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(processes, "installer_of", lambda *_: AnyVersionInstaller())
+    monkeypatch.setattr(processes, "installer_for", lambda *_: AnyVersionInstaller())
     network = OpenNetwork(generated, generated.read_spec())
     nodes = network.platform
     programs[0].runs = True
@@ -364,7 +364,7 @@ async def test_node_restarts_with_another_build(
 async def test_separate_node_gets_another_build_from_its_program(
     exchanging: tuple[NetworkDirectory, NetworkSpec], programs: list[Program], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(processes, "installer_of", lambda *_: AnyVersionInstaller())
+    monkeypatch.setattr(processes, "installer_for", lambda *_: AnyVersionInstaller())
     network = OpenNetwork(*exchanging)
     nodes = network.platform
     programs[1].runs = True

@@ -60,7 +60,13 @@ def test_wheel_has_executable_programs_and_their_licences(tmp_path: Path) -> Non
     assert wheel.name == f"quorumkit_clients-{clients_wheel.VERSION}-py3-none-{machine}.whl"
     with zipfile.ZipFile(wheel) as archive:
         listed = json.loads(archive.read("quorumkit_clients/programs.json"))["programs"]
-        assert set(listed) == {"geth-1.17.11", "geth-1.13.15", "cometbft-0.40.0", f"quorumkit-rpc-{SERVER.version}"}
+        assert set(listed) == {
+            "geth-1.17.11",
+            "geth-1.13.15",
+            "cometbft-0.40.0",
+            "cometbft-0.40.1",
+            f"quorumkit-rpc-{SERVER.version}",
+        }
         for name, sha256 in listed.items():
             packed = f"quorumkit_clients/bin/{name}"
             (tmp_path / "unpacked").write_bytes(archive.read(packed))
@@ -70,7 +76,7 @@ def test_wheel_has_executable_programs_and_their_licences(tmp_path: Path) -> Non
         about = archive.read(f"{information}/METADATA").decode()
         for version in ("1.17.11", "1.13.15"):
             assert f"https://github.com/ethereum/go-ethereum/tree/v{version}" in about
-        assert about.count("example/module v1.2.3 h1:abc=") == 4
+        assert about.count("example/module v1.2.3 h1:abc=") == 5
         licences = archive.read(f"{information}/licenses/LICENSES.txt").decode()
         assert licences.count("Copy it.") == licences.count("Copy that, too.") == 1
         assert "example/module v1.2.3: COPYING" in licences and "no licence" not in licences

@@ -14,6 +14,7 @@ import { rules } from "./rules.js";
 import { partyKeys } from "./parties.js";
 import { peers } from "./peers.js";
 import { validators } from "./validators.js";
+import { versions } from "./versions.js";
 
 // Each part is [element, update, leave]; `leave` is optional.
 export function overview(place) {
@@ -21,7 +22,7 @@ export function overview(place) {
   const [figureTiles, transactionTable, blockTable, blockCharts] = ofChain;
   const above = [health(), figureTiles];
   const wide = [nodes(), privateGroups(), transactionTable, blockTable];
-  const narrow = [rules(), validators(), blockCharts, incidents(), partyKeys(), peers()];
+  const narrow = [rules(), validators(), blockCharts, incidents(), versions(), partyKeys(), peers()];
   const parts = [...above, ...wide, ...narrow];
   const column = (kind, those) => el("div", { class: kind }, those.map(([element]) => element));
   place.append(...above.map(([element]) => element), column("wide", wide), column("narrow", narrow));

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -31,6 +32,7 @@ from quorumkit.engines.bft.cometbft_files import (
 )
 from quorumkit.engines.bft.fork_time import fork_flags
 from quorumkit.engines.bft.validators.validator_contract import MAX_VALIDATORS
+from quorumkit.engines.bft.versions.version_files import note_rejection, read_versions
 from quorumkit.engines.geth_common.engine import (
     EXCLUDED,
     POOL_FLAGS,
@@ -392,7 +394,7 @@ def node_processes(
             argv=(str(binary.path), *geth_flags),
             stored_arguments=lambda directory: [*fork_flags(directory), *buffer_flags(directory, record.engine.cache)],
             keys=(KeyFile(str(NODEKEY), flag="--nodekey"),),
-            after=(*(task.name for task in signer), "light", "caught-up"),
+            after=(*(task.name for task in signer), "light", "caught-up", "versions"),
             ready=LogReadinessProbe(lambda line: "IPC endpoint opened" in line),
             liveness=LivenessProbe(GETH_IPC, "eth_blockNumber"),
             exit_reason=exit_reason,
@@ -404,6 +406,11 @@ def node_processes(
         TaskSpec(name="light", run=_task(".joining.sync"), title="data for joining nodes", ready_timeout=60.0),
         # Starts before geth, to read the last committed block before the bridge commits new blocks.
         TaskSpec(name="caught-up", run=_task(".bridge.recovery"), title="search for the last committed block"),
+        TaskSpec(
+            name="versions",
+            run=_task(".versions.choice", [*reversed(binary.cometbft)]),
+            title="choice of CometBFT",
+        ),
         TaskSpec(name="bridge", run=_task(".bridge.service"), title="bridge", after=(record.engine.kind,)),
         ProcessSpec(
             name=COMETBFT,
@@ -413,7 +420,9 @@ def node_processes(
                 KeyFile(str(NODE_KEY), variable="CMT_NODE_KEY_FILE"),
                 KeyFile(str(VALIDATOR_KEY), variable="CMT_PRIV_VALIDATOR_KEY_FILE"),
             ),
+            stored_program=partial(_chosen_cometbft, binary),
             stored_arguments=_home_flags,
+            on_line=note_rejection,
             after=("bridge",),
             ready=HttpReadinessProbe(RPC_SOCKET, "/health"),
             liveness=LivenessProbe(RPC_SOCKET, "health", is_http=True),
@@ -434,14 +443,19 @@ def node_processes(
     ]
 
 
-def _task(module: str) -> Callable[[TaskContext], Coroutine[Any, Any, None]]:
+def _task(module: str, *arguments: Any) -> Callable[[TaskContext], Coroutine[Any, Any, None]]:
     """Returns a coroutine function that runs `serve` of a module. Imports the module only at run time, as only the
     node program needs it."""
 
     async def run(context: TaskContext) -> None:
-        await import_module(module, __package__).serve(context)
+        await import_module(module, __package__).serve(context, *arguments)
 
     return run
+
+
+def _chosen_cometbft(binary: Binary, directory: Path) -> Path | None:
+    versions = read_versions(directory)
+    return binary.cometbft[versions.cometbft].path if versions else None
 
 
 def _home_flags(directory: Path) -> list[str]:

@@ -29,6 +29,7 @@ from quorumkit.engines.bft.governance.validators_client import propose
 from quorumkit.engines.bft.light.peer_chains import follow_other_chains
 from quorumkit.engines.bft.private_status import OPENING, publish_private_state
 from quorumkit.engines.bft.recovery.halts import voting_pause
+from quorumkit.engines.bft.versions.switch import VersionWatch
 from quorumkit.engines.geth_common.heads import follow_heads
 from quorumkit.engines.geth_common.peers import Connections, GethPeers, PeerUpdater, follow_peers
 from quorumkit.engines.geth_common.stuck_transactions import publish_stuck_transactions
@@ -78,6 +79,7 @@ class BftMonitor:
         self._expulsions = Expulsions(directory, record, report, comet)
         self._json_rpc = directory / record.engine_profile.ipc
         self._heads = _Heads(report, self._progress)
+        self._versions = VersionWatch(directory, lambda: self._record, report)
         self._has_run = False
 
     def update_record(self, record: NodeRecord) -> None:
@@ -123,6 +125,8 @@ class BftMonitor:
             self._follow_seats(reader),
             publish_open_votes(reader, self._directory, self._record, self._report),
             self._expulsions.follow(reader, vote_out),
+            self._versions.follow_chain(reader),
+            self._versions.follow_peers(ipc),
         ]
 
     def _private_loops(self, ipc: IpcRpc) -> list[_Loop]:

@@ -17,7 +17,9 @@ from quorumkit.model.rules import (
     Change,
     RulesState,
     format_time,
+    switch_version,
 )
+from quorumkit.operations.governance.cometbft_switch import set_cometbft
 from quorumkit.operations.governance.rules_votes import (
     Outcome,
     RuleMotion,
@@ -53,6 +55,8 @@ async def set_rule(nodes: Nodes, change: Change, progress: Progress, *, dry_run:
     name, value, rule = change.name, change.value, change.rule
     if name == AMSTERDAM:
         return await set_fork(nodes, value, progress, dry_run=dry_run)
+    if version := switch_version(name):
+        return await set_cometbft(nodes, version, value, progress, dry_run=dry_run)
     if value and value not in rule.values:  # 0 switches a rule off, which every release can follow
         raise UsageError(
             f"--{rule.id.rstrip('-')}: {value:,} is not between {rule.values[0]:,} and {rule.values[-1]:,}",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,7 +10,7 @@ from quorumkit.engines.base import installer_of
 from quorumkit.errors import EngineError, SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.model.engine import kinds
-from quorumkit.model.spec_file import parse_spec
+from quorumkit.model.spec_file import changed_spec, parse_spec
 from quorumkit.platforms.compose.project import Project
 from quorumkit.platforms.image import Image, build_image, chart_image_tag, find_image, image_tag
 from quorumkit.platforms.image_target import image_machine, install_clients
@@ -24,6 +25,8 @@ def build_node_image(
     engine: str | None = None,
     consensus: str | None = None,
     engine_binary: Path | None = None,
+    engine_version: str | None = None,
+    cometbft: Sequence[str] = (),
     tag: str | None = None,
     base: str | None = None,
     again: bool = False,
@@ -53,12 +56,21 @@ def build_node_image(
     else:
         chosen = {"consensus": {"kind": consensus}} if consensus else {}
         spec = parse_spec({"name": "image", "engine": {"kind": engine or kinds()[0]}, **chosen})
+    if engine_version and not engine_binary:
+        override = None
+    elif engine_binary and override and not engine_version:
+        engine_version = installer_of(spec.engine.kind, spec.consensus.kind).version_of(override)
+    choice = {
+        "engine.version": engine_version or spec.engine.version,
+        "engine.cometbft": cometbft or spec.engine.cometbft,
+    }
+    spec = changed_spec(spec, choice, source="the options given")
     machine = image_machine()
     binary = install_clients(spec, machine, override, progress)
-    name = tag or image_tag(spec.engine.kind, spec.engine.version)
+    name = tag or image_tag(spec.engine.kind, spec.engine.version, spec.engine.cometbft)
     built = build_image(name, spec.engine_profile, binary, progress, base=base, again=again, machine=machine)
     if tag is None:
-        chart_tag = chart_image_tag(spec.engine.kind, spec.engine.version)
+        chart_tag = chart_image_tag(spec.engine.kind, spec.engine.version, spec.engine.cometbft)
         docker("tag", built.tag, chart_tag)
         built = replace(built, chart_tag=chart_tag)
     named = Project(network, spec).image() if network and not spec.compose.image else None

@@ -218,7 +218,7 @@ class Rolling:
 
     async def _check_runs(self, name: str) -> None:
         now = (await self._network.builds()).get(name)
-        if now is None or now.digest != self._wanted.digest:
+        if now is None or not now.is_same(self._wanted):
             raise NodeError("the node was restarted, but runs a different client than requested")
 
     async def _wait_until_expendable(self, name: str) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from quorumkit.engines.node_files import client_of
 from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_name, node_names
@@ -153,7 +154,9 @@ def outdated_nodes(directory: NetworkDirectory, spec: NetworkSpec, statuses: Seq
     others = {status.name: status.build.version for status in statuses if status.build}
     others = {name: version for name, version in others.items() if version != spec.engine.version}
     if not others:
-        return []
+        chosen = client_of(spec).cometbft
+        names = ", ".join(status.name for status in statuses if status.build and status.build.cometbft != chosen)
+        return [f"{names}: engine.cometbft has changed: quorumkit upgrade{directory.as_argument}"] if names else []
     versions = " and ".join(sorted(set(others.values())))
     return [
         f"{', '.join(others)}: still {spec.engine.kind} {versions}, but {SPEC_NAME} says {spec.engine.version}: "

@@ -11,20 +11,29 @@ import asyncio
 import contextlib
 import os
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from quorumkit import __version__
 from quorumkit.engines.base import installer_of
 from quorumkit.engines.node_files import client_of
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory, locked, not_running, write_fields
 from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_record import ClientBuild, recorded_build
+from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec
 from quorumkit.model.values import version_numbers
+from quorumkit.model.versions import Versions, is_at_least, newest_of
+from quorumkit.operations.lifecycle.cometbft_choice import (
+    is_ahead,
+    runs_given_image,
+    versions_after,
+    versions_to_install,
+)
 from quorumkit.operations.lifecycle.create import write_network
 from quorumkit.operations.lifecycle.pins import check_programs
 from quorumkit.operations.lifecycle.restart import PutBackError, Rolling
@@ -38,7 +47,7 @@ from quorumkit.util.reporting import Progress
 _STATE_FILE = "upgrade.json"
 """State file in the network's state directory during an upgrade: see `_Note`."""
 
-Fields = Mapping[str, str | None]
+Fields = Mapping[str, str | list[str] | None]
 """Changes of the spec, by dotted path; None removes a field."""
 
 
@@ -49,6 +58,8 @@ class RequestedClient:
     version: str | None = None
     binary: Path | None = None
     image: str | None = None
+    cometbft: tuple[str, ...] = ()
+    """See `EngineSpec.cometbft`."""
 
 
 @dataclass(frozen=True)
@@ -66,11 +77,22 @@ class UpgradeResult:
     """Whether the network runs; if not, the upgrade takes effect at its next start."""
     stood_still: bool = False
     """Whether blocks stopped while a node restarted, as there are too few validators."""
+    cometbft: str | None = None
+    """The version of CometBFT that the nodes run now, if it is known."""
+    notes: tuple[str, ...] = ()
+    """Things that the upgrade does not do, although users may expect them."""
 
     def to_json(self) -> dict[str, Any]:
         nodes = [{"name": name, "before": before} for name, before in self.nodes.items()]
         rest = {"resumed": self.resumed, "running": self.running, "stood_still": self.stood_still}
-        return {"network": self.network, "client": self.client, "nodes": nodes, **rest}
+        return {
+            "network": self.network,
+            "client": self.client,
+            "cometbft": self.cometbft,
+            "nodes": nodes,
+            "notes": [*self.notes],
+            **rest,
+        }
 
 
 def upgrade_network(
@@ -93,19 +115,22 @@ def upgrade_network(
     """
     with _alone(directory):
         plan = _plan(directory, asked)
+        versions = versions_after(versions_to_install(plan.spec, directory), plan.statuses)
         if dry_run:
-            return plan.outcome(_build_if_there(plan.network))
-        wanted = plan.network.platform.install(progress)
+            build = _build_if_there(plan.network)
+            return _with_notes(plan, plan.outcome(build and _within_reach(plan, build)), versions)
+        wanted = _within_reach(plan, plan.network.platform.install(progress))
         if wanted.version != plan.spec.engine.version:  # an image's version is known only now
             plan = plan.changed({**plan.fields, "engine.version": wanted.version})
         outcome = plan.outcome(wanted)
         if outcome.nodes and plan.runs:
             outcome = _roll(plan, wanted, outcome, progress, timeout or SYNC_TIMEOUT)
+            versions = versions_after((), asyncio.run(plan.network.status())) or versions
         _settle(plan)
         _write_files(plan.network, progress)
         check_programs(plan.network, accept=True)
         plan.note.unlink(missing_ok=True)
-        return outcome
+        return _with_notes(plan, outcome, versions)
 
 
 @dataclass(frozen=True)
@@ -122,6 +147,8 @@ class _Plan:
     fields: Fields
     """Changes of the spec."""
     resumed: bool
+    statuses: Sequence[NodeStatus]
+    """Of the nodes before the upgrade."""
 
     @property
     def directory(self) -> NetworkDirectory:
@@ -134,6 +161,12 @@ class _Plan:
     @property
     def note(self) -> Path:
         return self.directory.state / _STATE_FILE
+
+    @property
+    def keeps_other_release(self) -> bool:
+        """Whether one node program of another release runs all nodes. Its restart would stop them all at once."""
+        is_other = any(status.version not in ("", __version__) for status in self.statuses)
+        return is_other and self.spec.is_for_this_machine_alone
 
     def changed(self, fields: Fields) -> _Plan:
         """Returns the plan with other changes of the spec.
@@ -152,7 +185,7 @@ class _Plan:
         others = {
             name: build.title(kind)
             for name, build in reversed([*self.builds.items()])  # observers come last
-            if self.runs and (wanted is None or build.digest != wanted.digest)
+            if self.runs and (wanted is None or not build.is_same(wanted))
         }
         client = (wanted or client_of(self.spec)).title(kind)
         return UpgradeResult(self.spec.name, client, others, resumed=self.resumed, running=self.runs)
@@ -169,18 +202,54 @@ def _plan(directory: NetworkDirectory, asked: RequestedClient) -> _Plan:
     note = _read(directory.state / _STATE_FILE)
     if runs and note and note.node in {node.name for node in network.plan.nodes}:
         builds.setdefault(note.node, note.before)  # a call was killed before it restarted this node
-    plan = _Plan(network, network.spec, builds, runs, {}, resumed=False)
+    plan = _Plan(
+        network, network.spec, builds, runs, {}, resumed=False, statuses=asyncio.run(network.status()) if runs else ()
+    )
     if note and asked == RequestedClient():
         return replace(plan, resumed=True).changed(note.fields)
     if asked == RequestedClient() and _is_another(_build_if_there(network) or client_of(network.spec), builds):
         return plan.changed({})  # the user edited the spec, or an upgrade has begun
-    return plan.changed(_fields(network.spec, asked))
+    fields = _fields(network.spec, asked)
+    if asked == RequestedClient() and is_ahead(network.spec, directory):  # the operator has taken a later fix
+        return plan.changed(fields if network.spec.engine.cometbft else {})
+    return plan.changed({**fields, **_cometbft_field(network.spec, asked)})
+
+
+def _within_reach(plan: _Plan, wanted: ClientBuild) -> ClientBuild:
+    """Leaves CometBFT out of an upgrade that does not replace the node program of another release.
+
+    Raises:
+        UsageError: the user has chosen a CometBFT.
+    """
+    if not plan.keeps_other_release:
+        return wanted
+    if wanted.cometbft:
+        raise UsageError(
+            "engine.cometbft: the node program is of another Quorumkit",
+            hint=f"run `quorumkit up --restart{plan.directory.as_argument}` first",
+        )
+    return replace(wanted, cometbft_digests={})
+
+
+def _with_notes(plan: _Plan, result: UpgradeResult, versions: Versions | None) -> UpgradeResult:
+    spec, notes = plan.spec, []
+    if plan.keeps_other_release:
+        notes.append(f"the nodes keep their Quorumkit until `quorumkit up --restart{plan.directory.as_argument}`")
+    if versions and (version := versions.next_switch) and versions.has(version):
+        notes.append(f"CometBFT {version} is installed, and runs once all members have it: see `quorumkit status`")
+    support, own = spec.engine_profile.private_transactions, spec.engine_profile.default_version
+    if spec.transaction_manager and support and support.rpc_server and not is_at_least(own, spec.engine.version):
+        notes.append(f"private contracts keep the EVM of {spec.engine.kind} {own}: see docs/how-to/upgrade.md")
+    return replace(result, cometbft=versions.cometbft if versions else None, notes=tuple(notes))
 
 
 def _is_another(running: ClientBuild, builds: Mapping[str, ClientBuild]) -> bool:
     """Whether some nodes run a different client than the spec names."""
     return any(
-        build.version != running.version or running.binary not in (None, build.binary) for build in builds.values()
+        build.version != running.version
+        or running.binary not in (None, build.binary)
+        or running.cometbft != build.cometbft
+        for build in builds.values()
     )
 
 
@@ -197,6 +266,8 @@ def _fields(spec: NetworkSpec, asked: RequestedClient) -> Fields:
             return {}
         image = spec.engine.image if version == spec.engine.version else None
         return {"engine.version": version, "engine.binary": None, "engine.image": image}
+    if asked == RequestedClient(cometbft=asked.cometbft):
+        return {}
     if asked.binary and asked.image:
         raise UsageError("--engine-binary and --image both name the client", hint="give one of them")
     fields: dict[str, str | None] = {"engine.binary": None, "engine.image": None}
@@ -213,6 +284,22 @@ def _fields(spec: NetworkSpec, asked: RequestedClient) -> Fields:
     if asked.version:
         fields["engine.version"] = asked.version
     return fields
+
+
+def _cometbft_field(spec: NetworkSpec, asked: RequestedClient) -> Fields:
+    """Returns the change of `engine.cometbft`. An upgrade of geth alone keeps it.
+
+    Raises:
+        UsageError: an image decides the version.
+    """
+    if not asked.cometbft:
+        return {"engine.cometbft": None} if spec.engine.cometbft and (asked.image or asked == RequestedClient()) else {}
+    if asked.image or runs_given_image(spec):
+        raise UsageError(
+            "--cometbft: the nodes run in containers of a given image",
+            hint="build one with `quorumkit image build --cometbft VERSION --tag IMAGE`, and name it with --image",
+        )
+    return {"engine.cometbft": [*asked.cometbft]}
 
 
 def _image_field(spec: NetworkSpec) -> str:
@@ -251,7 +338,11 @@ def _recorded(network: OpenNetwork) -> dict[str, ClientBuild]:
 
 def _build_if_there(network: OpenNetwork) -> ClientBuild | None:
     with contextlib.suppress(QuorumkitError):
-        return network.platform.install(None)
+        build = network.platform.install(None)
+        is_whole = network.spec.runtime != "process" or {*build.cometbft_digests} >= {
+            *versions_to_install(network.spec, network.directory)
+        }
+        return build if is_whole else None
     return None
 
 
@@ -276,16 +367,16 @@ def _roll(
         if not isinstance(error, PutBackError):
             raise
         builds = asyncio.run(plan.network.builds())
-        new = [name for name, build in builds.items() if build.digest == wanted.digest]
+        new = [name for name, build in builds.items() if build.is_same(wanted)]
         option = plan.directory.as_argument
         if not new:
             _write_files(open_nodes(plan.directory, plan.before), progress)
             raise NodeError(f"{error.message}; nothing else was changed", hint=error.hint) from None
-        old = next(build for build in builds.values() if build.digest != wanted.digest)
+        old = next(build for build in builds.values() if not build.is_same(wanted))
         raise NodeError(
             f"{error.message}; {', '.join(new)} {'run' if len(new) > 1 else 'runs'} the new client",
             hint=f"to continue: quorumkit upgrade{option}; "
-            f"to revert: quorumkit upgrade{_option_for(plan, old)}{option}",
+            f"to revert: quorumkit upgrade{_option_for(plan, old)}{_cometbft_option(old, wanted)}{option}",
         ) from None
     return replace(outcome, stood_still=rolling.stood_still)
 
@@ -303,6 +394,13 @@ def _option_for(plan: _Plan, build: ClientBuild) -> str:
         node = plan.directory.node(plan.network.plan.nodes[0].name)
         return f" --engine-binary {shlex.quote(os.path.normpath(node.absolute().joinpath(build.binary)))}"
     return f" --image {build.image}" if build.image else f" --engine-version {build.version}"
+
+
+def _cometbft_option(old: ClientBuild, wanted: ClientBuild) -> str:
+    """Returns the options that select the CometBFT of `old`, if the upgrade has chosen another."""
+    if old.cometbft == wanted.cometbft or not old.cometbft_digests:
+        return ""
+    return "".join(f" --cometbft {shlex.quote(each)}" for each in old.cometbft or [newest_of(old.cometbft_digests)])
 
 
 def _settle(plan: _Plan) -> None:

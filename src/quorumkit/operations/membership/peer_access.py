@@ -21,6 +21,7 @@ from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.network import node_names
 from quorumkit.model.node_record import read_record, unknown_to_first_release
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.software import Software, software_in
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list
 from quorumkit.operations.governance.rules_votes import rules_if_any
@@ -81,6 +82,8 @@ class MemberInfo:
     """None for another operator's node, if no node here can read the chain."""
     peers: int | None
     enode: str | None
+    versions: Software | None
+    """None if the member does not answer."""
 
 
 async def list_members(nodes: Nodes) -> list[MemberInfo]:
@@ -88,15 +91,18 @@ async def list_members(nodes: Nodes) -> list[MemberInfo]:
     statuses = {status.name: status for status in await nodes.status()}
     roster = await nodes.roster([*statuses.values()])
     enodes = {peer.name: str(peer.enode) for peer in nodes.plan.peers_of(nodes.plan.nodes[0])}
+    software = software_in(statuses.values())
     seats = {seat.account for seat in roster.seats}
 
     def describe(member: Member) -> MemberInfo:
         known = member.name, member.alias, member.own, not member.denied, member.expelled
         if status := statuses.get(member.name):
-            return MemberInfo(*known, status.role, status.peers, _shown(status.enode, member))
+            return MemberInfo(
+                *known, status.role, status.peers, _shown(status.enode, member), software.get(member.name)
+            )
         address = address_of(nodes, member)
         role = None if not seats or address == NO_ACCOUNT else "validator" if address in seats else "observer"
-        return MemberInfo(*known, role, None, _shown(enodes.get(member.name), member))
+        return MemberInfo(*known, role, None, _shown(enodes.get(member.name), member), software.get(member.name))
 
     return [*map(describe, roster.members)]
 

@@ -77,7 +77,7 @@ class ComposePlatform:
         self._names = node_names(spec)
         self._engine = engine_of(spec)
         self._binary = binary or directory.engine_override(spec)
-        self._image = spec.compose.image or image_tag(self._engine.kind, spec.engine.version)
+        self._image = spec.compose.image or image_tag(self._engine.kind, spec.engine.version, spec.engine.cometbft)
         self._project = Project(directory, spec)
         self._subnet = ProjectSubnet(self._project, spec)
         self._inventory: Inventory | None = None

@@ -31,7 +31,7 @@ _NOT_PASSED_THROUGH: dict[str, Any] = {
         "max_request_timeout",
         "raft_block_time",
     },
-    "engine": {"kind", "version", "binary", "image", "state", "cache", "verbosity", "client_arguments"},
+    "engine": {"kind", "version", "binary", "image", "cometbft", "state", "cache", "verbosity", "client_arguments"},
     "transaction_manager": {"kind"},
     "genesis": {
         "gas_limit",

@@ -111,7 +111,9 @@ class Release:
     @property
     def image(self) -> str:
         """Image that the spec requests for the pods."""
-        return self._spec.kubernetes.image or image_tag(self._spec.engine.kind, self._spec.engine.version)
+        return self._spec.kubernetes.image or image_tag(
+            self._spec.engine.kind, self._spec.engine.version, self._spec.engine.cometbft
+        )
 
     async def install(self) -> None:
         create = ["--create-namespace"] if self._spec.kubernetes.namespace else []

@@ -175,6 +175,8 @@ def fake_go(path: Path, monkeypatch: pytest.MonkeyPatch, build: str) -> Path:
     profile.touch()
     script = f"""
         test "$1" = env && echo go1.26.0 && exit
+        test "$1 $2" = "mod edit" && echo "${{3#*=}}" | tr @ " " > selected && exit
+        test "$1" = list && cat selected && exit
         test "$1" = mod && echo '{{"Dir": "{path}/module"}}' && exit
         echo "CGO_ENABLED=$CGO_ENABLED $*" >> {noted}
         while test "$1" != -o; do shift; done
@@ -209,15 +211,15 @@ def test_programs_are_built_in_turn_to_share_compiled_packages(
     program(tmp_path / "bin/cc", "exit 0")
     reports: list[tuple[str, int, int]] = []
     binary = BFT.install("1.17.11", progress=lambda what, done=0, total=0: reports.append((what, done, total)))
-    assert set(binary.helpers) == {"cometbft", SERVER.name}
+    assert set(binary.helpers) == {"cometbft", "cometbft-0.40.0", SERVER.name}
 
     builds = [line.split() for line in noted.read_text().splitlines()]
-    assert [words[-1].rpartition("/")[2] for words in builds] == ["geth", "cometbft", "."]
+    assert [words[-1].rpartition("/")[2] for words in builds] == ["geth", "cometbft", "cometbft", "."]
     shared = {tuple(word for word in words if word.startswith(("-tags", "-pgo", "-trimpath"))) for words in builds}
     assert shared == {("-trimpath", "-tags=netgo,osusergo", f"-pgo={tmp_path}/module/cmd/geth/default.pgo")}
 
     assert {(what.partition(" with ")[0], total) for what, _, total in reports} == {
-        (f"building geth 1.17.11, CometBFT 0.40.0 and JSON-RPC server {SERVER.version}", reports[0][2])
+        (f"building geth 1.17.11, CometBFT 0.40.1, CometBFT 0.40.0 and JSON-RPC server {SERVER.version}", reports[0][2])
     }
     done = [each for _, each, _ in reports]
     assert done == sorted(done) and done[-1] <= reports[0][2]
@@ -260,11 +262,12 @@ def test_programs_come_from_the_first_source_that_has_them(
 ) -> None:
     """The order is: named by the user, the installed package, the cache."""
     built = put_into_cache(geth(cache / "engines/geth-1.17.11/geth", "1.17.11"), "1.17.11")
-    comet = put_into_cache(program(cache / "engines/cometbft-0.40.0/cometbft", ""), "0.40.0")
+    comet = put_into_cache(program(cache / "engines/cometbft-0.40.1/cometbft", ""), "0.40.1")
+    put_into_cache(program(cache / "engines/cometbft-0.40.0/cometbft", ""), "0.40.0")
     found = BFT.find("1.17.11")
     assert found and (found.path, found.helpers["cometbft"].path) == (built, comet)
 
-    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.0")
+    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.1", "cometbft-0.40.0")
     found = BFT.find("1.17.11")
     assert found and found.path.read_bytes() == (packaged / "geth-1.17.11").read_bytes()
     assert found.sha256 == sha256_of(found.path)
@@ -281,7 +284,7 @@ def test_programs_come_from_the_first_source_that_has_them(
 def test_each_consensus_kind_has_its_own_geth_in_the_package(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    install_clients(tmp_path, monkeypatch, "geth-1.13.15", "geth-1.17.11", "cometbft-0.40.0")
+    install_clients(tmp_path, monkeypatch, "geth-1.13.15", "geth-1.17.11", "cometbft-0.40.1", "cometbft-0.40.0")
     for installer, version in ((INSTALLER, "1.13.15"), (BFT, "1.17.11")):
         found = installer.find(version)
         assert found and f"geth-{version} of the package" in found.path.read_text()
@@ -293,7 +296,7 @@ def test_packaged_programs_survive_uninstalling_the_package(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A running network may have to start its client again."""
-    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.0")
+    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.1", "cometbft-0.40.0")
     before = BFT.find("1.17.11")
     assert before
     shutil.rmtree(packaged.parent)
@@ -303,7 +306,7 @@ def test_packaged_programs_survive_uninstalling_the_package(
 def test_mismatched_package_is_ignored_and_doctor_says_why(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.10", "cometbft-0.40.0")
+    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.10", "cometbft-0.40.1", "cometbft-0.40.0")
     findings = {finding.subject: finding for finding in BFT.findings()}
     assert "from the package quorumkit-clients 0.3.0" in findings["CometBFT 0.40.0"].text
     other = findings["geth 1.17.11"]
@@ -324,7 +327,7 @@ def test_only_programs_missing_from_the_package_are_built(
 ) -> None:
     shutil.rmtree(cache / "engines")
     noted = fake_go(tmp_path, monkeypatch, "echo built > $1")
-    install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.0")
+    install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.1", "cometbft-0.40.0")
     binary = BFT.install("1.17.11", progress=silent)
     assert binary.helpers[SERVER.name].path.read_text() == "built\n"
     assert "of the package" in binary.path.read_text()
@@ -386,6 +389,31 @@ def comet(path: Path, monkeypatch: pytest.MonkeyPatch, version: str = "v0.40.0")
     return program(path, "echo 0.39.0")
 
 
+@pytest.mark.parametrize(
+    ("linked", "script", "versions"),
+    [
+        ("v0.40.5", "echo 0.39.0", "510"),
+        ("(devel)", "echo 0.40.5+abc", "510"),
+        ("(devel)", "echo 0.39.0 # types/time.WeightedMedianLegacy", "10"),
+        ("(devel)", "echo 0.39.0", "0"),
+    ],
+)
+def test_chosen_cometbft_comes_with_the_shipped_ones_before_it(linked, script, versions, tmp_path, monkeypatch):
+    path = program(comet(tmp_path / "mine", monkeypatch, linked), script)
+    *comets, _ = BFT.choosing([str(path)]).helpers_for(None).values()
+    assert (comets[0].path, [each.version for each in comets]) == (path, [f"0.40.{patch}" for patch in versions])
+
+
+@pytest.mark.skipif(go_on_path() is None, reason="PATH has no Go")
+def test_unpinned_version_is_not_built_without_its_checksums(cache, monkeypatch):
+    monkeypatch.setenv("GOPROXY", "off")
+    with pytest.raises(EngineError, match=r"geth 1\.17\.99 cannot be fetched"):
+        BFT.install("1.17.99", progress=silent)
+    monkeypatch.setenv("GOSUMDB", "off")
+    with pytest.raises(EngineError, match="checksums cannot be verified"):
+        BFT.install("1.17.99", progress=silent)
+
+
 def test_cometbft_is_found_beside_the_named_geth(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     named = geth(tmp_path / "bin/geth", "1.17.11")
     assert BFT.find("1.17.11", override=named) is None
@@ -394,7 +422,7 @@ def test_cometbft_is_found_beside_the_named_geth(tmp_path: Path, cache: Path, mo
     assert found is not None
     assert (found.path, found.helpers["cometbft"].path, found.helpers["cometbft"].version) == (named, path, "0.40.0")
     comet(path, monkeypatch, "v0.38.0")
-    with pytest.raises(EngineError, match=r"CometBFT v0\.38\.0, but 0\.40\.0 is required"):
+    with pytest.raises(EngineError, match=r"CometBFT 0\.38\.0 is not a patch release of 0\.40"):
         BFT.find("1.17.11", override=named)
     comet(tmp_path / "elsewhere", monkeypatch)
     with pytest.raises(EngineError, match="not CometBFT"):

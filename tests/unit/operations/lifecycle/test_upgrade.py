@@ -7,6 +7,7 @@ import os
 import shutil
 import signal
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -232,7 +233,7 @@ def test_small_network_pauses_and_stopped_network_upgrades_at_next_start(
     assert run(["upgrade", "--json"]) == 0
     assert json.loads(capsys.readouterr().out) == {
         **{"network": "bank", "client": f"geth {NEW}", "nodes": [], "resumed": False, "running": False},
-        "stood_still": False,
+        **{"stood_still": False, "cometbft": None, "notes": []},
     }
     assert platform.renewed == [("node1", NEW)]
 
@@ -341,6 +342,21 @@ def test_later_patch_release_stays_and_another_minor_line_is_refused() -> None:
     assert upgrade._fields(spec_of(**fields, engine={"version": "1.17.99"}), RequestedClient()) == {}
     with pytest.raises(SpecError, match=r"geth 1\.18\.0 is not a patch release of 1\.17"):
         spec_of(**fields, engine={"version": "1.18.0"})
+
+
+def test_another_cometbft_alone_is_an_upgrade() -> None:
+    runs = ClientBuild("1.17.11", digest="geth", cometbft_digests={"0.40.1": "shipped"})
+    assert runs.is_same(ClientBuild.from_json(json.loads(json.dumps(asdict(runs)))))
+    assert not runs.is_same(replace(runs, cometbft_digests={"0.40.1": "patched"}))
+    assert upgrade._cometbft_option(runs, replace(runs, cometbft=("/opt/cometbft",))) == " --cometbft 0.40.1"
+    asked, bft = RequestedClient(cometbft=("0.40.2",)), {"consensus": {"kind": "bft"}}
+    assert upgrade._fields(spec_of(**bft, engine={"binary": "geth"}), asked) == {}
+    assert [upgrade.is_ahead(spec_of(**bft, engine={"cometbft": each})) for each in ("0.40.0", "v0.40.99")] == [
+        False,
+        True,
+    ]
+    with pytest.raises(UsageError, match="of a given image"):
+        upgrade._cometbft_field(spec_of(**bft, runtime="compose", compose={"image": "a:1"}), asked)
 
 
 def test_upgrade_with_a_named_image() -> None:

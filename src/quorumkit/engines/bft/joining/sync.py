@@ -81,6 +81,7 @@ from quorumkit.engines.bft.recovery.signing_height import (
     last_signed,
     restart_when_height_is_known,
 )
+from quorumkit.engines.bft.versions.peer_versions import shown_versions
 from quorumkit.engines.geth_common.engine import toml_lines
 from quorumkit.errors import NodeError, QuorumkitError, RestartNeededError, RpcError
 from quorumkit.model.genesis_state import FIRST_BLOCK_FIELD, own_or_shared
@@ -410,6 +411,7 @@ async def serve(context: TaskContext) -> None:
         skips_up_to=partial(skips_up_to, context.directory),
         sign=partial(sign_as_peer, context.directory),
         recoveries=partial(shown_recoveries, context.directory),
+        versions=lambda: shown_versions(context.directory, context.record()),
         marker_accounts=partial(stored_links, context.directory),
         forks=lambda: {AMSTERDAM: read_fork_time(context.directory)} if has_amsterdam(record.engine.version) else {},
     )

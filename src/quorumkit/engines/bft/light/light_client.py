@@ -31,6 +31,9 @@ if TYPE_CHECKING:
     from quorumkit.model.node_record import NodeRecord
 
 
+VERSIONS_METHOD = "versions"
+"""The method by which a node tells what it runs (`versions/peer_versions.py`)."""
+
 GRANT = "grant"
 """Name of the feature by which a node says that it can read a block with the grant (`bridge/grant.py`)."""
 

@@ -22,6 +22,7 @@ from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometSession, co
 from quorumkit.engines.bft.light.light_client import (
     GRANT,
     MAX_RESPONSE_SIZE,
+    VERSIONS_METHOD,
 )
 from quorumkit.engines.bft.light.status_proof import MAX_NONCE, SIGNATURE, status_message
 from quorumkit.errors import PortError, QuorumkitError, RpcError
@@ -47,6 +48,7 @@ _METHODS: Mapping[str, Mapping[str, int]] = {
     "status": {"nonce": MAX_NONCE},
     "recoveries": {},
     LINKS_METHOD: {},
+    VERSIONS_METHOD: {"nonce": MAX_NONCE},
     "commit": {"height": 1 << 62},
     "validators": {"height": 1 << 62, "page": 1000, "per_page": VALIDATORS_PER_PAGE},
     "consensus_params": {"height": 1 << 62},
@@ -72,13 +74,15 @@ class LightServer:
         forks: Callable[[], Mapping[str, int | None]] = dict,
         recoveries: Callable[[], Any] = list,
         marker_accounts: Callable[[], Any] = list,
+        versions: Callable[[], Any] = dict,
         sign: Callable[[bytes], str] | None = None,
     ) -> None:
         """`skips_up_to` returns the height up to which the node does not vote, for its status (see `halts`). `forks`
-        returns the forks that the node can follow by vote, each with its voted time. `recoveries` and `marker_accounts`
-        answer the methods of those names, which are not CometBFT's. `sign` signs a status (see `status_proof`)."""
+        returns the forks that the node can follow by vote, each with its voted time. `recoveries`, `marker_accounts`
+        and `versions` answer the methods of those names, which are not CometBFT's. `sign` signs a status and the
+        versions (see `status_proof`)."""
         self._sign = sign
-        self._own_methods = {"recoveries": recoveries, LINKS_METHOD: marker_accounts}
+        self._own_methods = {"recoveries": recoveries, LINKS_METHOD: marker_accounts, VERSIONS_METHOD: versions}
         self._forks = forks
         self._skips_up_to = skips_up_to
         self._socket = socket

@@ -3,7 +3,8 @@ module quorumkit.invalid/cometbft
 
 go 1.25.0
 
-require github.com/cometbft/cometbft v0.40.0
+// go.sum also pins the earlier versions in `COMETS` (install.py). Keep their lines after `go mod tidy`.
+require github.com/cometbft/cometbft v0.40.1
 
 require (
 	github.com/DataDog/zstd v1.5.7 // indirect
