@@ -18,7 +18,7 @@ bin := .venv/bin
 compile := $(bin)/uv pip compile --quiet --universal --no-strip-extras --python-version 3.11 --generate-hashes \
 	--no-emit-index-url --no-emit-find-links --no-header
 
-.PHONY: help up down test test-go test-python test-costly test-slow test-all bench lint format lock contracts protocol docs site clients release setup setup-dev
+.PHONY: help up down test test-go test-python test-costly test-slow test-all bench lint format lock contracts protocol docs site clients outdated release setup setup-dev
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-12s %s\n", $$1, $$2 }'
@@ -93,8 +93,11 @@ contracts: ## Recompile the contracts (needs Node.js)
 clients: setup ## Build the package quorumkit-clients in ./dist (MACHINE=aarch64 for ARM64)
 	@$(bin)/python scripts/clients_wheel.py $(if $(MACHINE),--machine $(MACHINE))
 
-release: setup-dev ## Build the packages in ./dist and check them (TAG=v0.1.0)
-	@$(bin)/python scripts/release.py $(if $(TAG),--tag $(TAG))
+outdated: setup-dev ## Name newer patch releases of geth, CometBFT and Go
+	@$(bin)/python scripts/outdated.py
+
+release: setup-dev ## Build the packages in ./dist and check them (TAG=v0.1.0, ALLOW_OUTDATED=1)
+	@$(bin)/python scripts/release.py $(if $(TAG),--tag $(TAG)) $(if $(filter 1,$(ALLOW_OUTDATED)),--allow-outdated)
 
 setup: # installs the packages for `up`
 	@$(call set_up)

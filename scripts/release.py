@@ -25,6 +25,7 @@ from pathlib import Path
 
 from ruamel.yaml import YAML
 
+import outdated
 from clients_wheel import PROGRAMS, build_clients
 from quorumkit import __version__
 from quorumkit.errors import EngineError
@@ -183,7 +184,11 @@ def _tags() -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--tag", help="the tag that is to be of this version; those of the commit are looked at anyway")
+    parser.add_argument("--allow-outdated", action="store_true", help="go on although a client or Go has a newer patch")
     arguments = parser.parse_args()
+    if not arguments.allow_outdated and (newer := outdated.findings()):
+        lines = [f"error: {line}" for line in newer]
+        sys.exit("\n".join([*lines, "update them (CONTRIBUTING.md), or run: make release ALLOW_OUTDATED=1"]))
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     chart = YAML(typ="safe", pure=True).load((ROOT / "charts/quorumkit/Chart.yaml").read_text(encoding="utf-8"))
     found = disagreements(

@@ -21,13 +21,16 @@ jobs:
           python-version: "3.11"
       - uses: actions/setup-go@v5
         with:
-          go-version-file: rpc/go.mod
+          go-version: "1.26" # with its newest patch: go.mod names the oldest Go that works
+          check-latest: true
           cache: false # a release is built from source only
       - name: Install the cross-compiler and the emulator
         run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static
       - run: make release TAG="$GITHUB_REF_NAME"
+        env:
+          ALLOW_OUTDATED: ${{ vars.ALLOW_OUTDATED }}
       - run: make clients MACHINE=aarch64
       - name: Start the aarch64 programs
         run: |
