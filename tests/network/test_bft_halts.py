@@ -81,23 +81,20 @@ def test_chain_resumes_after_all_validators_lost_their_records(new_network, vali
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("deleted", "remedy"),
+    ("deleted", "store"),
     [
-        ("data/geth/chaindata/ancient", "data/geth/chaindata"),
-        ("data/geth/chaindata/ancient/state", "data/geth/chaindata"),
-        ("cometbft/data/state.db", "cometbft/data"),
+        ("data/geth/chaindata/ancient", "chain"),
+        ("data/geth/chaindata/ancient/state", "chain"),
+        ("cometbft/data/state.db", "consensus"),
     ],
 )
-def test_node_with_a_damaged_database_runs_again_after_the_advice_is_followed(new_network, deleted, remedy):
+def test_node_with_a_damaged_database_runs_again_after_the_advice_is_followed(new_network, deleted, store):
     network = new_network()
     network.up("-n", "2", "--verify")
     network.down()
     shutil.rmtree(network.node(2) / deleted)
     error = quorumkit("up", network.path).err
-    assert remedy in error and "away" in error and "created with" not in error, error
-    network.on_node("node stop", "node2")
-    record = (network.node(2) / SIGNED).read_bytes()
-    shutil.rmtree(network.node(2) / remedy)
-    (network.node(2) / SIGNED).parent.mkdir(exist_ok=True)
-    (network.node(2) / SIGNED).write_bytes(record)
+    advice = f"node repair node2 {store}"
+    assert f"`quorumkit {advice}`" in error and "created with" not in error, error
+    network.on_node(advice)
     network.up("--verify")
