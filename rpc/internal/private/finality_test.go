@@ -410,3 +410,20 @@ func TestTagsAndDecisionsAreStable(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestNewGroupWithoutTagsIsServedOnlyOnceItIsFinal(t *testing.T) {
+	c, a, _, d := finalBoxes(t)
+	parties := []string{"A", "D"}
+	c.until("A knows that D has upgraded", func() bool { return a.mustBeFinal(parties) })
+	tx, contract := c.force(d, 0, Transaction{Data: box, Parties: parties})
+	c.stops["D"]() // so it does not sign
+	c.commit(a)
+	_, stateErr := a.servedStorage(contract, common.Hash{}, a.Block())
+	_, receiptErr := a.servedReceipt(tx)
+	for _, err := range []error{stateErr, receiptErr, a.Judge(a.Block(), Scope{AllGroups: true})} {
+		c.wantError(err, "in the way of an earlier release")
+	}
+	c.startWith("D", c.stores["D"])
+	c.untilFinal(a)
+	c.wantReceipt(tx, "", a)
+}

@@ -75,7 +75,7 @@ func (x *Executor) step(ctx context.Context) (hasMore bool, err error) {
 		return false, err
 	}
 	if hasMore, err = x.resume(ctx); err == nil {
-		err = x.noteServed()
+		err = errors.Join(x.noteServed(), x.noteUpgraded())
 	}
 	return hasMore || x.head.Number < x.present, err
 }

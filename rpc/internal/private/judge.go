@@ -22,7 +22,7 @@ func (a *agreement) Judge(block uint64, scope Scope) error {
 		err = a.judgeGroup(scope.Parties, block)
 	}
 	if err == nil && scope.AllGroups {
-		err = a.judgeUnknown(block)
+		err = cmp.Or(a.judgeUnknown(block), a.judgeNewGroups())
 	}
 	if err == nil && (scope.Transaction != nil || scope.WholeBlock) {
 		err = a.judgeTransactions(scope.Transaction, block)
@@ -118,7 +118,7 @@ func (a *agreement) judgeParties(parties []string, block uint64) error {
 }
 
 func (a *agreement) judgeGroup(parties []string, block uint64) error {
-	if err := a.judgeParties(parties, block); err != nil {
+	if err := cmp.Or(a.judgeParties(parties, block), a.judgeNewGroup(parties)); err != nil {
 		return err
 	}
 	for _, stopped := range a.stopped(maps.Keys(a.differing)) {
@@ -136,7 +136,7 @@ func (a *agreement) judgeContract(contract common.Address, block uint64) error {
 	}
 	var err error
 	if a.isParty(contract) {
-		err = a.judgeParties(a.contracts[contract], block)
+		err = cmp.Or(a.judgeParties(a.contracts[contract], block), a.judgeNewGroup(a.contracts[contract]))
 	}
 	if ReasonOf(err) != ReasonSyncing { // the difference may end with the payloads that are on their way
 		err = cmp.Or(a.judgeDigests(contract), err)

@@ -27,11 +27,12 @@ type ledger struct {
 	lock sync.RWMutex // guards the fields below, and is held while blocks are undone
 	head head
 	directory
-	holds   holds
-	present uint64        // geth's latest block
-	synced  bool          // see Status.Syncing
-	problem error         // why no block runs
-	moved   chan struct{} // closed when any of these changes, or the recovery
+	holds    holds
+	upgraded []string      // see noteUpgraded
+	present  uint64        // geth's latest block
+	synced   bool          // see Status.Syncing
+	problem  error         // why no block runs
+	moved    chan struct{} // closed when any of these changes, or the recovery
 
 	decoding sync.Mutex // guards decoded, which readers change
 	decoded  lru.BasicLRU[uint64, blockResults]
@@ -52,7 +53,8 @@ func openLedger(path string, secret []byte) (*ledger, error) {
 	if _, err = store.load(key(headKey), &l.head); err == nil {
 		l.directory, err = store.directory()
 	}
-	if err = errors.Join(err, l.unopened.load(store.db), l.registry.load(store.db), l.loadHolds()); err != nil {
+	_, upgradedErr := store.load(key(upgradedKey), &l.upgraded)
+	if err = errors.Join(err, upgradedErr, l.unopened.load(store.db), l.registry.load(store.db), l.loadHolds()); err != nil {
 		return nil, errors.Join(err, store.close())
 	}
 	return l, nil

@@ -19,9 +19,9 @@ var untaggedQuiet = 10 * time.Second
 // goes without a tag, as its group cannot be final yet.
 func (k *Keeper) keyFor(ctx context.Context, t *Transaction) (*tagKey, error) {
 	group := partiesHash(t.Parties)
-	if g := k.registry.standing(group); g.isOpen() {
+	if g := k.registry.standing(group); g.isOpen() && (g.isFinal() || !k.mustBeFinal(t.Parties)) {
 		return &g.key, nil
-	} else if !g.wasOpened() {
+	} else if !g.wasOpened() && !k.mustBeFinal(t.Parties) {
 		if isReady, err := k.canBeginFinal(ctx, t); !isReady || err != nil {
 			return nil, err
 		}
@@ -278,7 +278,8 @@ func (k *Keeper) obstacleOf(parties []string) (outdated []string, text string) {
 		return outdated, k.manager.ListNames(outdated) + " must upgrade"
 	}
 	// A final group cannot read contracts whose past may change, and applications must keep working.
-	if wider := k.widerNotFinal(parties); len(wider) > 0 && !k.registry.standing(partiesHash(parties)).wasOpened() && k.mayReadOthers(parties) {
+	mayWait := !k.registry.standing(partiesHash(parties)).wasOpened() && !k.mustBeFinal(parties)
+	if wider := k.widerNotFinal(parties); len(wider) > 0 && mayWait && k.mayReadOthers(parties) {
 		others := without(union(wider...), parties...)
 		return identity.Outdated(others, version4), "its contracts may read those that it shares with " + k.manager.ListNames(others) +
 			", which must become final first"

@@ -65,6 +65,7 @@ const (
 	indexedKey       = 'I' // last block in the index of logs
 	untaggedUntilKey = 'Q' // last block in the index of markers without tags
 	servedKey        = 'V' // see noteServed
+	upgradedKey      = 'U' // see noteUpgraded
 	alwaysKey        = 'W' // see loadAlwaysSince
 	formatKey        = 'F'
 	headKey          = 'H'
