@@ -17,11 +17,11 @@ from typing import IO, Self
 
 from quorumkit.backup.contents import CHAIN, NODES, BackupSummary
 from quorumkit.backup.resources import allow_all_descriptors, scratch_directory
-from quorumkit.errors import CorruptFileError, NewerFormatError, QuorumkitError
+from quorumkit.errors import NewerFormatError, QuorumkitError
 from quorumkit.membership.start_check import PAYLOADS, check_start
-from quorumkit.model.directory import NetworkDirectory, read_genesis_validators, read_network_id
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.key_files import KINDS
-from quorumkit.platforms.identities import JOIN_SECRET
+from quorumkit.platforms.identities import check_network_files
 from quorumkit.platforms.launch import read_launch
 from quorumkit.util.files import private_directory
 from quorumkit.util.tar import Header, Writer
@@ -78,7 +78,7 @@ class Outline(contextlib.ExitStack):
         """
         try:
             if not self._backed_up.node_directory:
-                _check_network(NetworkDirectory(self._path))
+                check_network_files(NetworkDirectory(self._path))
             for name in self._nodes:
                 node = self._path / NODES / name
                 check_start(node, chain=self._source in (None, name), thorough=name not in self._without_payloads)
@@ -116,19 +116,6 @@ def _may_be_secret(file: PurePosixPath) -> bool:
     """Whether a file is a key, or outside the databases. A keystore is encrypted, and would not count as a link."""
     is_data = "data" in file.parts or file.match(f"{PAYLOADS}*")
     return not is_data or any(file.match(kind.pattern) for kind in KINDS if kind.name != "account")
-
-
-def _check_network(directory: NetworkDirectory) -> None:
-    """Checks the files of the network's directory that `up` cannot write again."""
-    if not directory.exists():
-        raise CorruptFileError(f"{directory.spec}: missing")
-    spec = directory.read_spec()
-    read_network_id(directory.path)
-    if spec.identities == "generated":
-        read_genesis_validators(directory.genesis_validators, spec.nodes)
-    secret = directory.path / JOIN_SECRET
-    if spec.member and not (secret.is_file() and secret.stat().st_size):
-        raise CorruptFileError(f"{secret}: missing or empty")
 
 
 class OutlineWriter(Writer):

@@ -52,7 +52,7 @@ _COMMANDS = {
         "Open the client's JavaScript console on a running node. Inside a node's container, NODE is that node.",
     ),
     "exec": ("access:exec_", "Run a command where a node runs: in its directory or container."),
-    "node": ("nodes:node", "Stop, start or restart one node; add, remove and replace nodes; run the node program."),
+    "node": ("nodes:node", "Stop, start, restart, repair, add, remove or replace nodes; run the node program."),
     "validators": ("members:validators", "Show the validators, and vote nodes in and out."),
     "votes": ("votes:votes", "Show the open decisions, and approve or decline them."),
     "members": (
@@ -80,7 +80,7 @@ _COMMANDS = {
     "recover": ("recover:recover", "Continue a chain that has lost too many validators for good."),
     "upgrade": (
         "network:upgrade",
-        "Upgrade the nodes' client to another version or build, one node at a time.",
+        "Upgrade the nodes' clients to another version or build, one node at a time.",
     ),
     "export": ("state:export", "Write the state of a network to a file: balances, code and storage of all accounts."),
     "diff": ("state:diff", "Compare two exported states, account by account."),

@@ -68,7 +68,7 @@ def node_status(directory: Path | None, as_json: bool) -> None:
 
 @click.group()
 def node() -> None:
-    """Stop, start or restart one node; add, remove, repair and replace nodes; run the node program.
+    """Stop, start, restart, repair, add, remove or replace nodes; run the node program.
 
     \b
     quorumkit node stop node3

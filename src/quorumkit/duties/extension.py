@@ -13,6 +13,7 @@ from quorumkit.duties.probes import Probes
 from quorumkit.duties.repair import repair
 from quorumkit.errors import RpcError, is_unknown_method
 from quorumkit.model.health import label_of
+from quorumkit.model.node_status import FETCHED
 from quorumkit.model.problems import Problem
 from quorumkit.model.stores import DAMAGE_FOUND, StoreName
 from quorumkit.node.control import Methods
@@ -82,9 +83,9 @@ class Duty:
 
     @property
     def _applies(self) -> bool:
-        """In other states the node is not green anyway, and its stores may be incomplete."""
+        """The stores of a node that starts or fetches the chain may be incomplete, and it is not green anyway."""
         status = self.node.status
-        return self.node.is_to_run and status.state in ("running", "stalled") and not status.opening
+        return self.node.is_to_run and status.started and not status.opening and not status.figures.get(FETCHED)
 
     def _note_no_result(self, error: RpcError, began: float) -> None:
         self._unproven_since = self._unproven_since or began

@@ -15,11 +15,13 @@ from quorumkit.engines.transaction_managers import TM_SOCKET
 from quorumkit.errors import QuorumkitError
 from quorumkit.ethereum.rpc import IpcRpc, expecting
 from quorumkit.membership.start_check import check_start
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.health import label_of
 from quorumkit.model.problems import Problem
 from quorumkit.model.stores import PAYLOADS_LOST, StoreName, for_node, repair_command
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import read_genesis
+from quorumkit.platforms.identities import check_network_files
 from quorumkit.util.files import to_json, write_atomic
 from quorumkit.util.reporting import one_line
 from quorumkit.util.unix_sockets import unix_http_get
@@ -53,6 +55,9 @@ class Probes:
             self._at = _Positions(abs(int(stored["block"])), str(stored["file"]))
         self._file_debt = self._block_debt = 0
         self._first_block: int | None = None
+        network = NetworkDirectory(node.directory.parent.parent)
+        self._network = network if network.nodes == node.directory.parent and network.exists() else None
+        self._checked: object = None
 
     async def payloads(self, thorough: bool) -> list[Problem]:
         if all(store.name != "payloads" for store in self._node.upkeep.storage.stores):
@@ -118,13 +123,22 @@ class Probes:
         node.upkeep.keep_configuration()
         try:
             await asyncio.to_thread(check_start, node.directory)
+            await asyncio.to_thread(self._check_network)
             await asyncio.to_thread(self._save)
         except QuorumkitError as error:
-            remedy = for_node(error.hint or "restore a backup", label_of(node.status))
+            remedy = for_node(error.hint or "correct that, or restore a backup", label_of(node.status))
             return [Problem("cannot_restart", f"it could not start again ({error.message})", remedy)]
         except OSError as error:
             return [Problem("store_fails", f"its directory cannot be written ({error.strerror})", _CHECK_DISK)]
         return []
+
+    def _check_network(self) -> None:
+        """Checks the network's directory after each change, as a spec with many accounts takes long to read."""
+        if self._network is not None:
+            versions = {each: each.stat().st_ctime_ns for each in self._network.path.iterdir() if each.is_file()}
+            if versions != self._checked:
+                check_network_files(self._network)
+                self._checked = versions
 
     def _save(self) -> None:
         write_atomic(self._node.directory / _POSITIONS, to_json(asdict(self._at)), durable=False)

@@ -19,7 +19,7 @@ from quorumkit.engines.go_build import hold
 from quorumkit.engines.node_files import check_state_scheme
 from quorumkit.engines.process_spec import PartSpec, ProcessSpec, TaskContext, TaskSpec, client_of
 from quorumkit.engines.transaction_managers import manager_of
-from quorumkit.errors import CorruptFileError, EngineError, GenesisMismatchError, NodeError, RpcError
+from quorumkit.errors import CorruptFileError, EngineError, GenesisMismatchError, NodeError
 from quorumkit.ethereum.hashing import genesis_block_hash
 from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.genesis_state import (
@@ -39,8 +39,6 @@ from quorumkit.util.files import private_directory, sha256_of, write_atomic
 from quorumkit.util.reporting import one_line
 
 _FETCH_AGAIN = repair_command(ANY_NODE, "chain")
-_PRUNED = 4444
-"""geth's error for old blocks that it has dropped, as it does when one of their files is cut off."""
 
 _COMMAND_TIMEOUT = 5.0
 """Grace period, in seconds, for a setup command when the node should stop. The next start repeats the command."""
@@ -369,12 +367,7 @@ async def check_first_block(rpc: Rpc, genesis: Genesis, name: str, chain: Path) 
     """
     if genesis.block_hash is None:
         return
-    try:
-        block = await rpc.call("eth_getBlockByNumber", "0x0", False)
-    except RpcError as error:
-        if error.code != _PRUNED:
-            raise
-        block = None
+    block = await rpc.call("eth_getBlockByNumber", "0x0", False)
     if block is None:
         raise GenesisMismatchError(f"{name}: its client has lost block 0", hint=_FETCH_AGAIN)
     with expecting(name):

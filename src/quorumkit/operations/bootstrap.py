@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
 
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.node_files import check_state_scheme, record_of, render_genesis
@@ -20,7 +22,7 @@ from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.platforms.identities import has_node_records, matches_records
+from quorumkit.platforms.identities import has_node_records, keep_join_secret, matches_records
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.storage import forget_restored
 from quorumkit.util.addresses import Enode
@@ -213,8 +215,18 @@ def check_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
             hint="undo the change, or create a new network",
         )
     check_state_scheme(engine_of(spec), spec.engine.state, nodes)
-    genesis = read_json(present[0], what="genesis", hint="restore it from a backup, or copy it from a node")
+    if spec.member:
+        keep_join_secret(directory)
+    genesis = _first_whole(present)
     check_drift(spec, genesis, validators=None if spec.member else _genesis_validators(directory, spec))
+
+
+def _first_whole(copies: Sequence[Path]) -> Any:
+    """Reads the genesis from one of its copies, all of which a start writes again."""
+    for path in copies[:-1]:
+        with contextlib.suppress(CorruptFileError):
+            return read_json(path, what="genesis", hint="")
+    return read_json(copies[-1], what="genesis", hint="restore it from a backup, or copy it from a node")
 
 
 def _check_can_enter(directory: NetworkDirectory, spec: NetworkSpec) -> None:

@@ -78,10 +78,11 @@ class NodeProgram:
         return process_writing(self.log_path, _SUBCOMMAND) if is_there else None
 
     def last_error(self) -> str:
-        """Returns the last error in the node program's log."""
+        """Returns the last error in the node program's log, with its remedy."""
         lines = self.log_path.read_text(encoding="utf-8", errors="replace").strip().splitlines()
         error = next((line for line in reversed(lines) if line.startswith("error: ")), f"see {self.log_path}")
-        return error.removeprefix("error: ")
+        hint = f" ({lines[-1].removeprefix('  try: ')})" if lines[-2:-1] == [error] and "  try: " in lines[-1] else ""
+        return error.removeprefix("error: ") + hint
 
     def is_orphaned(self) -> psutil.Process | None:
         """Returns the process of a node program whose state directory was deleted, for example by `rm -rf`. Such a
