@@ -1,0 +1,28 @@
+"""A founder's chain id, and a member's join secret."""
+
+import pytest
+from click.testing import CliRunner
+
+from quorumkit.cli.main import cli
+from quorumkit.errors import CorruptFileError
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.platforms.identities import keep_join_secret
+
+FOUNDER = ["--member", "bank", "--host", "127.0.0.1"]
+
+
+@pytest.mark.parametrize(
+    ("options", "warns"), [(FOUNDER, True), ([*FOUNDER, "--chain-id", "48213"], False), ([], False)]
+)
+def test_founder_hears_of_the_default_chain_id(tmp_path, options, warns):
+    result = CliRunner().invoke(cli, ["init", str(tmp_path / "ledger"), "-n", "1", *options])
+    assert (result.exit_code, "a --chain-id of its own" in " ".join(result.output.split())) == (0, warns)
+
+
+def test_lost_join_secret_is_never_a_new_one(tmp_path):
+    with pytest.raises(CorruptFileError, match="missing or damaged"):
+        keep_join_secret(NetworkDirectory(tmp_path))
+    (tmp_path / "nodes/node2/exchange").mkdir(parents=True)
+    (tmp_path / "nodes/node2/exchange/join-secret").write_text("the members' secret")
+    keep_join_secret(NetworkDirectory(tmp_path))
+    assert (tmp_path / "join-secret").read_text() == "the members' secret"
