@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Callable, Coroutine
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -213,6 +214,7 @@ class Exchanging:
             self.locked.set()
         self.error = error
         self.runs = 0
+        self.link = SimpleNamespace(run=asyncio.Event().wait)
 
     async def run(self) -> None:
         self.runs += 1
