@@ -6,10 +6,13 @@ Each size is a raft network of two nodes with SLOTS public and SLOTS private slo
 private contracts. Both nodes are parties. The reference only reads: `debug_dumpBlock` of the public state, and of each
 node's private state. Processor time is that of the command, and of all old and new nodes together. Memory is the peak
 of one process.
+
+The second table has histories of `--transfers` token transfers. `--only` selects one of the tables.
 """
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import contextlib
 import json
@@ -39,6 +42,7 @@ from measuring import (
     skip,
     spread,
 )
+from migrated_history import measure_histories
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.util.unix_sockets import short_socket_path
@@ -138,11 +142,21 @@ def main() -> None:
     parser.add_argument("--contracts", type=int, default=1000, help="public contracts, and private contracts")
     parser.add_argument("--public", type=int, help="public slots, if not as many as private slots")
     parser.add_argument("slots", type=int, nargs="*", default=[100_000, 1_000_000])
+    parser.add_argument("--transfers", type=int, nargs="+", default=[50_000, 500_000], help="sizes of the histories")
+    parser.add_argument("--only", choices=["state", "history"])
     arguments = parser.parse_args()
     if "goquorum" not in engines_here():
         skip("QUORUMKIT_GOQUORUM names no GoQuorum binary")
     # QBFT drops a block that takes longer than its period to build, so it might never take the large deployments.
     ENGINES["raft"] = ENGINES["goquorum"].replace("qbft", "raft")
+    if arguments.only != "history":
+        measure_states(arguments)
+    if arguments.only != "state":
+        measure_histories([200] if arguments.quick else arguments.transfers, rounds_of(arguments))
+
+
+def measure_states(arguments: argparse.Namespace) -> None:
+    """Prints a row for each number of slots."""
     contracts, sizes = (10, [1000]) if arguments.quick else (arguments.contracts, arguments.slots)
     times = ("`migrate`", "ratio to the dump", "processor: command", "nodes")
     table = Table("public + private slots", *times, f"peak MB: {KINDS[0]}", *KINDS[1:])

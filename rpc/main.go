@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -19,7 +20,9 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/filler"
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/history"
 	"quorumkit.invalid/rpc/internal/idle"
 	"quorumkit.invalid/rpc/internal/link"
 	"quorumkit.invalid/rpc/internal/logindex"
@@ -41,7 +44,7 @@ const (
 type options struct {
 	config, geth, signer, socket, modules, openOnce, alwaysFor, logIndex, stateKey, callbackHosts string
 
-	freeGas, graphQL, allowUnprotected, autoApprove bool
+	freeGas, graphQL, allowUnprotected, autoApprove, refusesMissingHistory bool
 
 	batch         methods.BatchLimits
 	maxBodyMiB    int64
@@ -87,6 +90,7 @@ func parseFlags(args []string) (o options) {
 	f.StringVar(&o.alwaysFor, "always-for", "", "keys of the parties of every private contract, separated by commas")
 	f.StringVar(&o.callbackHosts, "callback-hosts", "", "hosts that eth_sendTransactionAsync may call, separated by commas")
 	f.BoolVar(&o.autoApprove, "auto-approve", false, "approve the parties that other parties add to this node's contracts")
+	f.BoolVar(&o.refusesMissingHistory, "refuse-missing-history", false, "refuse requests for filler blocks, if the node has no history")
 	o.access.define(f)
 	f.Parse(args)
 	o.privateState.Geth, o.privateState.Always = o.geth, splitList(o.alwaysFor)
@@ -101,6 +105,8 @@ func main() {
 	switch append(os.Args, "")[1] {
 	case "fill":
 		err = fill(ctx, os.Args[2:])
+	case "history":
+		history.Run(ctx)
 	case "link":
 		err = link.Run(ctx, os.Args[2:])
 	case "recover":
@@ -197,8 +203,8 @@ func run(ctx context.Context, o options) error {
 			defer api.StartAutoApproval(ctx)()
 		}
 	}
-	if err := guardFillerBlocks(ctx, client, table); err != nil {
-		fmt.Printf("WARN cannot tell whether the chain has filler blocks: %v\n", err)
+	if err := servePast(ctx, o, client, table, api); err != nil {
+		return fmt.Errorf("the blocks from before the migration: %w", err)
 	}
 	scrub.Register(table, client, o.privateState.Store, o.privateState.Secret)
 	socket, err := server.ListenUnix(o.socket)
@@ -218,6 +224,28 @@ func run(ctx context.Context, o options) error {
 		<-ctx.Done()
 	}
 	return nil
+}
+
+// servePast lets the table answer for the chain that this one continues, if there is one. Its files are beside the socket.
+func servePast(ctx context.Context, o options, client *geth.Client, table *methods.Table, api *privateapi.API) error {
+	last, err := filler.LastOf(ctx, client.Call)
+	if last == 0 {
+		return err
+	}
+	directory := filepath.Dir(o.socket)
+	past := &history.Past{Store: history.Open(directory, last, o.privateState.Secret), Geth: client, Refuses: o.refusesMissingHistory}
+	if api != nil {
+		past.Gate = api
+	}
+	past.Register(table)
+	path := filepath.Join(directory, "history.ipc")
+	os.Remove(path) // of a killed server
+	socket, err := server.ListenUnix(path)
+	if err == nil {
+		context.AfterFunc(ctx, func() { socket.Close() })
+		go past.Receive(socket)
+	}
+	return err
 }
 
 func splitList(text string) []string {

@@ -9,9 +9,6 @@ import (
 	"strconv"
 
 	"quorumkit.invalid/rpc/internal/filler"
-	"quorumkit.invalid/rpc/internal/geth"
-	"quorumkit.invalid/rpc/internal/jsonrpc"
-	"quorumkit.invalid/rpc/internal/methods"
 )
 
 // fill runs `quorumkit-rpc fill CHAINDATA BLOCKS`. The node program shows its lines as the node's progress.
@@ -43,18 +40,4 @@ func recoverChain(args []string) error {
 		return err
 	}
 	return os.WriteFile(args[1], []byte(strconv.Itoa(count)), 0o600)
-}
-
-// guardFillerBlocks keeps clients from reading the state of filler blocks, if the chain has any.
-func guardFillerBlocks(ctx context.Context, client *geth.Client, table *methods.Table) error {
-	last, err := filler.LastOf(ctx, client.Call)
-	if last == 0 {
-		return err
-	}
-	for name := range filler.BlockParams {
-		table.Add(name, methods.Method{Route: func(req *jsonrpc.Request) (methods.Handler, error) {
-			return nil, filler.RefuseOldState(req, last)
-		}})
-	}
-	return nil
 }

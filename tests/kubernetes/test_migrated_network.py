@@ -9,13 +9,14 @@ import pytest
 from quorumkit.operations.exports.state import read_header
 from quorumkit.util.files import sha256_of
 from support.cluster import CHART, IMAGE, Release, command, eventually
-from support.migration import EXPORTS
 from support.networks import RunningNetwork, destroy, quorumkit
+from support.old_history import PUBLIC, RECORDED, recorded
 
 pytestmark = pytest.mark.slow
 
-STATE = EXPORTS / "raft/bank/public.state"
-READ = "eth.getStorageAt('{timelock}', 0)".format(**json.loads((EXPORTS / "raft/contracts.json").read_text()))
+STATE = RECORDED / "public.state"
+READ = "eth.getCode('{public}')".format(**recorded())
+READ_OLD = f"eth.getBlock({read_header(STATE).block}).hash"
 
 
 def test_migrated_network_moves_to_pods(default_tag, new_namespace, tmp_path):
@@ -23,6 +24,7 @@ def test_migrated_network_moves_to_pods(default_tag, new_namespace, tmp_path):
     secret = {"QUORUMKIT_PASSPHRASE": "a test"}
     try:
         network.up("-n", "1", "--exchange", "--alloc", STATE)
+        network.on_node("history add", PUBLIC)
         stored = network.on_node("console", "--exec", READ).out
         assert int(json.loads(stored), 16)
         assert quorumkit("backup", network.path, "--to", backup, env=secret).code == 0
@@ -37,6 +39,9 @@ def test_migrated_network_moves_to_pods(default_tag, new_namespace, tmp_path):
         network.on_node("node add")
 
         assert network.on_node("console", "node2", "--exec", READ).out == stored
+        added = network.on_node("history add", PUBLIC, "--json").json["history"]
+        assert {each["node"]: each["changed"] for each in added} == {"node1": False, "node2": True}
+        assert read_header(STATE).block_hash in network.on_node("console", "node2", "--exec", READ_OLD).out
         network.verify()
     finally:
         destroy(network.path)
@@ -56,7 +61,7 @@ def test_invited_pod_fetches_the_state_that_the_founder_was_given(default_tag, n
         return release.kubectl("exec", f"{release.name}-0", "--", "quorumkit", *words)
 
     try:
-        genesis = {"state_sha256": sha256_of(STATE), "first_block": old.block + 1}
+        genesis = {"state_sha256": sha256_of(STATE), "first_block": old.block + 1, "previous_hash": old.block_hash}
         install(bank, {"name": "bank"}, network={"chainId": old.chain_id}, spec={"genesis": genesis})
         eventually(lambda: "/node/genesis.state" in str((bank.node(0) or {}).get("error")), "the request for the file")
         bank.kubectl("cp", str(STATE), "bank-0:/node/genesis.state")
@@ -67,6 +72,10 @@ def test_invited_pod_fetches_the_state_that_the_founder_was_given(default_tag, n
 
         assert int(json.loads(run(insurer, "console", "--exec", READ)), 16)
         assert insurer.node(0)["block"] > old.block
+        assert "refuses requests for them" in run(insurer, "doctor")
+        adding = f"kubectl exec -i -n {insurer.namespace} insurer-0 -- quorumkit history add - < {PUBLIC}"
+        command("sh", "-c", adding)
+        assert old.block_hash in run(insurer, "console", "--exec", READ_OLD)
     finally:
         bank.abandon()
         insurer.abandon()

@@ -2,14 +2,10 @@
 
 import asyncio
 import json
-import os
 import random
 import shutil
-import subprocess
-import urllib.request
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
-from pathlib import Path
 
 import pytest
 
@@ -18,10 +14,9 @@ from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from quorumkit.ethereum.contracts import token_contract
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc
 from support.chain_views import MARKER, walk, websocket
-from support.networks import TIMEOUT, brought_up, eventually, quorumkit
-from support.ports import free_ports
+from support.networks import brought_up, eventually, quorumkit
+from support.ponder import FINALITY, install_ponder, running_ponder
 from support.private_client import Client, clients_of
-from support.tools import NPM, install_or_skip
 
 pytestmark = pytest.mark.network
 
@@ -36,8 +31,6 @@ GAS = 2_000_000
 SEED = 7
 ANY_LOG = "0x" + "ff" * 256
 TOO_MUCH = 10**30
-PONDER_FINALITY = 30
-"""Ponder backfills only blocks that are this deep, and reads newer ones as it follows the head."""
 
 
 @pytest.fixture(scope="module")
@@ -206,44 +199,18 @@ def test_config_has_the_groups_chain_id(traffic):
     assert client("eth_config")["current"]["chainId"] == client("eth_chainId")
 
 
-@contextmanager
-def running_ponder(path, tokens):
-    """Runs Ponder on tokens, and yields a function that returns the rows of its table, or None before it is ready."""
-    [port], log = free_ports(1), path / "ponder.log"
+def ponder_settings(tokens):
     settings = {}
     for name, token in tokens.items():
         chain = tokens["private"] if name == "beside" else token  # a public token in the group's chain entry
         settings[name] = {"id": chain.chain_id, "rpc": chain.client.url, "address": token.address}
         settings[name]["startBlock"] = token.first_block
-    # With the address of a database in its environment, Ponder would use that one.
-    environment = {"PATH": os.environ["PATH"], "PONDER_TELEMETRY_DISABLED": "1", "TOKENS": json.dumps(settings)}
-    command = [path / "node_modules/.bin/ponder", "start", "--schema", "test", "-H", "127.0.0.1", "-p", str(port)]
-
-    def rows():
-        assert ponder.poll() is None, "Ponder has exited"
-        try:
-            urllib.request.urlopen(f"http://127.0.0.1:{port}/ready", timeout=TIMEOUT).close()
-        except OSError:
-            return None
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/transfers", timeout=TIMEOUT) as answer:
-            names = ("token", "kind", "hash", "sender", "target", "amount")
-            return sorted(tuple(row[name] for name in names) for row in json.load(answer))
-
-    # Linux shares the processors between sessions (sched(7), autogroup). Each node has its own, all tests only one.
-    options = {"cwd": path, "env": environment, "start_new_session": True}
-    with log.open("w") as out, subprocess.Popen(command, stdout=out, stderr=out, **options) as ponder:
-        try:
-            yield rows
-        finally:
-            ponder.kill()
-            print(log.read_text()[-8000:])  # pytest shows it after a failure
-    assert "Inconsistent RPC response" not in log.read_text()
+    return settings
 
 
 def test_ponder_indexes_a_public_and_a_private_token(network, nodes, tmp_path):
     """The tokens share blocks. Ponder backfills, and then follows through a restart and a change of parties."""
-    shutil.copytree(Path(__file__).parents[1] / "data/ponder", tmp_path, dirs_exist_ok=True)
-    install_or_skip("Ponder", NPM, tmp_path)  # first, or Ponder would have to trace each block of these minutes
+    install_ponder(tmp_path)  # first, or Ponder would have to trace each block of these minutes
     tokens = {"public": Token(nodes[1]), "private": Token(group_at(nodes[1])), "beside": Token(nodes[1])}
     expected = []
 
@@ -264,10 +231,10 @@ def test_ponder_indexes_a_public_and_a_private_token(network, nodes, tmp_path):
         assert rows() == sorted(expected)
 
     send_transfers()
-    final = network.height(2) + PONDER_FINALITY
+    final = network.height(2) + FINALITY
     while network.height(2) <= final:
         nodes[1].receipt(nodes[1].send(to=nodes[1].account))
-    with running_ponder(tmp_path, tokens) as rows:
+    with running_ponder(tmp_path, ponder_settings(tokens)) as rows:
         assert_indexed()
         send_transfers()
         assert_indexed()

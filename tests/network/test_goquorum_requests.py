@@ -22,12 +22,13 @@ from quorumkit.model.node_record import read_record
 from quorumkit.util.unix_sockets import short_socket_path
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.networks import TIMEOUT, RunningNetwork, eventually
-from support.private_client import GAS, STORAGE, clients_of, keys_of
+from support.private_client import GAS, STORAGE, Client, clients_of, keys_of
 
 pytestmark = pytest.mark.network
 
 GRAPHQL = {"engine.client_arguments": ["--graphql"]}
 SETTINGS = {"transaction_manager.callback_hosts": ["127.0.0.1"], "transaction_manager.auto_approve": ["node2"]}
+DEBUG = {"rpc.http.modules": ["eth", "net", "web3", "txpool", "debug"], "rpc.dangerous_modules": ["debug"]}
 EMPTY_ROOT = "0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421"
 REVERTS = "0x602a60005260206000fd"
 """Code that reverts with the number 42."""
@@ -36,7 +37,7 @@ REVERTS = "0x602a60005260206000fd"
 @pytest.fixture(
     scope="module",
     params=[
-        pytest.param({"private": True, "settings": SETTINGS | GRAPHQL}, id="bft"),
+        pytest.param({"private": True, "settings": SETTINGS | GRAPHQL | DEBUG}, id="bft"),
         pytest.param(
             {"engine": "goquorum", "settings": {"engine.binary": str(GOQUORUM)} | GRAPHQL},
             id="goquorum",
@@ -125,6 +126,22 @@ def test_signed_private_transaction_is_found_under_the_hash_of_its_signer(networ
         transaction = node("eth_getTransactionByHash", signed.hash)
         assert (transaction["hash"], int(transaction["v"], 16)) == (signed.hash, signed.v)
     assert [node("eth_getQuorumPayload", transaction["input"]) for node in nodes] == [data, data, "0x"]
+
+
+def test_groups_blocks_and_traces_have_the_call_of_a_signed_private_transaction(only_bft, network, nodes, keys):
+    parties, data = {"privateFor": [keys[1]]}, STORAGE.set_data(9)
+    signed = signed_private(network, AccountKey.fresh(), data, to=nodes[0].deploy(8, **parties)["contractAddress"])
+    receipt = nodes[0].receipt(nodes[0]("eth_sendRawPrivateTransaction", signed.raw, parties))
+    number, index = receipt["blockNumber"], int(receipt["transactionIndex"], 16)
+    for party, is_own in (("node2", True), ("node3", False)):
+        group = Client(f"{nodes[0].url}/private/{party}")
+        shown = [
+            group("debug_traceBlockByNumber", number, {"tracer": "callTracer"})[index]["result"],
+            group("eth_getBlockByNumber", number, True)["transactions"][index],
+            group("eth_getTransactionByBlockNumberAndIndex", number, hex(index)),
+            *(group("eth_getTransactionByHash", each) for each in (signed.hash, receipt["transactionHash"])),
+        ]
+        assert [each["input"] == data for each in shown] == [is_own] * len(shown)
 
 
 def test_call_takes_private_fields(nodes, keys, created):

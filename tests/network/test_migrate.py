@@ -79,7 +79,8 @@ def assert_imported_state_is_safe(new, contracts, backup):
 def assert_only_senders_differ(old, new):
     """The new nodes sent the imports, and empty transactions from new accounts that keep the gas price at 0."""
     differences = quorumkit("diff", old.path, new.path, "--json").json["differences"]
-    blocks = (new.ask(1, "eth_getBlockByNumber", hex(number), True) for number in range(new.height(1) + 1))
+    first = int(new.ask(1, "quorumkit_history")["firstBlock"], 16)
+    blocks = (new.ask(1, "eth_getBlockByNumber", hex(number), True) for number in range(first, new.height(1) + 1))
     senders = {transaction["from"] for block in blocks for transaction in block["transactions"]}
     assert {each["account"] for each in differences} <= senders
     assert not [each for each in differences if each["only_in"] == "first" or each["code"] or each["slots"]]
@@ -110,8 +111,9 @@ def test_clique_network_moves_with_its_accounts(tmp_path, new):
         for method in ("eth_getBalance", "eth_getTransactionCount"):
             assert new.ask(1, method, account, "latest") == old.ask(1, method, account, "latest")
         assert new.ask(1, "eth_accounts") == old.ask(1, "eth_accounts")
-        filler, first = (new.ask(1, "eth_getBlockByNumber", hex(report["block"] + n), False) for n in (0, 1))
-        assert (filler["timestamp"], int(first["timestamp"], 16) > 0) == ("0x0", True)
+        last, first = (new.ask(1, "eth_getBlockByNumber", hex(report["block"] + n), False) for n in (0, 1))
+        assert last["hash"] == first["parentHash"] == report["block_hash"]
+        assert new.ask(1, "eth_getTransactionReceipt", receipt["transactionHash"]) == receipt
     assert values(new, contract, [1]) == [2]
     new.run("up", "--verify")
 

@@ -69,6 +69,9 @@ class FakeGoQuorum(DebugApi):
         """Logs by transaction, whose hash is the address of the contract that it created."""
         self.marked: set[str] = set()
         """Transactions that were sent with a privacy marker."""
+        self.mandatory: dict[str, list[str]] = {}
+        self.always: list[str] | None = []
+        """The manager's `alwayssendto`; None for Tessera, which does not tell it."""
         self.timestamp = 1
         self.later_transactions = 0
         self.block_hash = BLOCK_HASH
@@ -107,6 +110,14 @@ class FakeGoQuorum(DebugApi):
     def eth_getPrivateTransactionReceipt(self, transaction: str) -> dict[str, Any]:
         return {"contractAddress": transaction, "logs": self.logs.get(transaction, [])}
 
+    def eth_getContractPrivacyMetadata(self, who: str) -> dict[str, Any]:
+        if who not in self.mandatory:
+            raise RpcError(f"{who}: no account extra data found")
+        return {"privacyFlag": 2, "mandatoryFor": self.mandatory[who]}
+
+    def eth_getQuorumPayload(self, payload: str) -> str:
+        return "0x60"
+
     def eth_getCode(self, who: str, block: str) -> str:
         return f"0x{self.private[who].code.hex()}"
 
@@ -143,6 +154,8 @@ class FakeGoQuorum(DebugApi):
         """Answers as the transaction manager. A payload's hash is the address of its contract."""
         if path == "/upcheck":
             return 200, "I'm up!"
+        if path == "/parties":
+            return (404, "") if self.always is None else (200, json.dumps({"always": self.always}))
         _, _, payload, question = path.split("/")
         contract = "0x" + base64.b64decode(unquote(payload)).hex()
         parties = self.children[contract][1] if contract in self.children else self.deployments[contract]
@@ -184,6 +197,9 @@ class FakeImporter:
 
     def eth_getTransactionReceipt(self, transaction: str) -> dict[str, Any] | None:
         return {"status": "0x1"}
+
+    def quorumkit_history(self) -> dict[str, Any]:
+        return {"public": False}
 
     def quorumkit_privateContracts(self) -> list[dict[str, Any]]:
         return [{"address": who, "parties": each["add"]} for each in self._own("done") for who in each["contracts"]]
@@ -285,10 +301,12 @@ class _Http(BaseHTTPRequestHandler):
 
 
 @contextlib.contextmanager
-def serving(node: object, socket: Path | None = None, *, manager: bool = False) -> Iterator[str]:
+def serving(node: object, socket: Path | None = None, *, manager: bool = False, tls: Any = None) -> Iterator[str]:
     """Serves a node's JSON-RPC, or its transaction manager, on a unix socket or over HTTP. Yields the path or URL."""
     if socket is None:
         server = ThreadingHTTPServer(("127.0.0.1", 0), _Http)
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
     else:
         socket.parent.mkdir(parents=True, exist_ok=True)
         with short_socket_path(socket) as name:
@@ -297,6 +315,6 @@ def serving(node: object, socket: Path | None = None, *, manager: bool = False) 
     with server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
-            yield str(socket) if socket else f"http://127.0.0.1:{server.server_port}"
+            yield str(socket) if socket else f"http{'s' if tls else ''}://127.0.0.1:{server.server_port}"
         finally:
             server.shutdown()

@@ -47,6 +47,8 @@ SAMPLES: dict[str, Any] = {
     "genesis.fork": "amsterdam",
     "genesis.fork_times": {"bpo1": 2_000_000_000},
     "genesis.predeploys": ["multicall3"],
+    "genesis.previous_hash": "0x" + "a" * 64,
+    "rpc.missing_history": "refuse",
     "genesis.state_sha256": "a" * 64,
     "compose.subnet": "172.28.0.0/24",
     "kubernetes.values": {"spread": "hard"},

@@ -44,10 +44,7 @@ func ForDirectory(directory string, secret []byte) (vfs.FS, error) {
 		}
 		return vfs.Default, nil
 	}
-	key := sha256.Sum256(secret)
-	block, _ := aes.NewCipher(key[:])
-	id := sha256.Sum256(key[:])
-	c := &cryptFS{FS: vfs.Default, block: block, prefix: append([]byte(magic), id[:8]...)}
+	c := withSecret(secret)
 	if isEncrypted {
 		return c, nil
 	}
@@ -69,6 +66,13 @@ type cryptFS struct {
 	prefix []byte // of each header
 }
 
+func withSecret(secret []byte) *cryptFS {
+	key := sha256.Sum256(secret)
+	block, _ := aes.NewCipher(key[:])
+	id := sha256.Sum256(key[:])
+	return &cryptFS{FS: vfs.Default, block: block, prefix: append([]byte(magic), id[:8]...)}
+}
+
 // encrypt replaces a file that is in the clear, in one step.
 func (c *cryptFS) encrypt(path string) error {
 	source, err := c.Open(path)
@@ -79,12 +83,7 @@ func (c *cryptFS) encrypt(path string) error {
 	if _, done := source.(*file); done {
 		return nil
 	}
-	target, err := c.Create(path+".encrypting", vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(target, source)
-	if err = errors.Join(err, target.Sync(), target.Close()); err != nil {
+	if err := write(c, path+".encrypting", source); err != nil {
 		return err
 	}
 	directory, err := c.OpenDir(filepath.Dir(path))

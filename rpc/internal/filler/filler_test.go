@@ -13,8 +13,6 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb/memorydb"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/triedb"
-
-	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
 var contract = common.Address{0x10}
@@ -59,14 +57,5 @@ func TestInterruptedFillGivesTheSameChain(t *testing.T) {
 	first.Time = 1
 	if Last(first) != 0 {
 		t.Error("a proposer can make its block pass for a filler block")
-	}
-}
-
-func TestStateOfFillerBlocksIsRefused(t *testing.T) {
-	for block, isRefused := range map[string]bool{`"0x63"`: true, `{"blockNumber":"0x1"}`: true, `"0x64"`: false, `"latest"`: false, `7`: false} {
-		req := &jsonrpc.Request{Method: "eth_getStorageAt", Params: []byte(`["0x01","0x0",` + block + `]`)}
-		if err := RefuseOldState(req, 100); (err != nil) != isRefused {
-			t.Errorf("block %s: %v", block, err)
-		}
 	}
 }

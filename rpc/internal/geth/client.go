@@ -140,6 +140,11 @@ func IsBatchable(req *jsonrpc.Request) bool {
 	return false
 }
 
+// Exchange sends an encoded message, and returns the answer as it is.
+func (c *Client) Exchange(ctx context.Context, message []byte) ([]byte, error) {
+	return c.roundTrip(ctx, message, true)
+}
+
 // roundTrip sends a message, and reads one line if wantResponse is set.
 func (c *Client) roundTrip(ctx context.Context, message []byte, wantResponse bool) (response []byte, err error) {
 	if err := ctx.Err(); err != nil {

@@ -3,6 +3,7 @@ package geth
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 
@@ -46,6 +47,12 @@ func TooManyLogs(limit int, from, excess uint64) error {
 		Message: fmt.Sprintf("query returned more than %d results. Try with this block range [%#x, %#x].", limit, from, to),
 		Data:    map[string]any{"from": hexutil.Uint64(from), "to": hexutil.Uint64(to), "limit": limit},
 	}
+}
+
+// IsTooManyLogs reports whether an error is one of [TooManyLogs].
+func IsTooManyLogs(err error) bool {
+	refusal := new(jsonrpc.Error)
+	return errors.As(err, &refusal) && refusal.Code == codeLimitExceeded
 }
 
 // IsLongLogQuery reports whether a request of eth_getLogs can cover several blocks, and so needs [Client.GetLogs].

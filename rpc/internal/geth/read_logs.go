@@ -43,18 +43,15 @@ type page []logindex.Range
 
 // A logReader collects the logs of one query.
 type logReader struct {
-	geth     *Client
-	query    map[string]any
-	from, to uint64
-	limit    int // 0 for none
-
-	logs []json.RawMessage
-	size int
+	geth  *Client
+	query map[string]any
+	to    uint64
+	LogList
 }
 
 // readLogs is [Client.Logs] with a limit for the number of logs. With a log index, geth reads only the blocks that can match.
 func (c *Client) readLogs(ctx context.Context, query map[string]any, from, to uint64, limit int) ([]json.RawMessage, error) {
-	r := &logReader{geth: c, query: query, from: from, to: to, limit: limit, logs: []json.RawMessage{}}
+	r := &logReader{geth: c, query: query, to: to, LogList: LogList{From: from, Limit: limit, Logs: []json.RawMessage{}}}
 	if to <= from {
 		return r.fetch(ctx, page{{From: from, To: to}})
 	}
@@ -70,14 +67,14 @@ func (c *Client) readLogs(ctx context.Context, query map[string]any, from, to ui
 	if err := r.readRanges(ctx, ranges); err != nil {
 		return nil, err
 	}
-	if err := r.add(last); err != nil {
+	if err := r.Add(last...); err != nil {
 		return nil, err
 	}
-	return r.logs, nil
+	return r.Logs, nil
 }
 
 func (r *logReader) readRanges(ctx context.Context, ranges []logindex.Range) error {
-	weighs := r.geth.LogIndex != nil || r.to-r.from < maxWeighedBlocks
+	weighs := r.geth.LogIndex != nil || r.to-r.From < maxWeighedBlocks
 	for size := uint64(pageBlocks); len(ranges) > 0; {
 		if r.geth.RangeLimit != 0 {
 			size = min(size, r.geth.RangeLimit)
@@ -86,18 +83,18 @@ func (r *logReader) readRanges(ctx context.Context, ranges []logindex.Range) err
 		if pages[0], ranges = firstBlocks(ranges, size); weighs {
 			pages = r.geth.splitByGas(ctx, pages[0])
 		}
-		start, before := time.Now(), len(r.logs)
+		start, before := time.Now(), len(r.Logs)
 		for _, blocks := range pages {
 			logs, err := r.fetch(ctx, blocks)
 			if err == nil {
-				err = r.add(logs)
+				err = r.Add(logs...)
 			}
 			if err != nil {
 				return err
 			}
 		}
 		if !weighs {
-			size = nextPageSize(size, time.Since(start), len(r.logs)-before)
+			size = nextPageSize(size, time.Since(start), len(r.Logs)-before)
 		}
 	}
 	return nil
@@ -185,14 +182,22 @@ func (r *logReader) fetch(ctx context.Context, blocks page) (logs []json.RawMess
 	return logs, err
 }
 
-// add appends logs to the result, or returns an error if they exceed its limit.
-func (r *logReader) add(logs []json.RawMessage) error {
+// A LogList is the result of a query that begins with the block From.
+type LogList struct {
+	From  uint64
+	Limit int // 0 for none
+	Logs  []json.RawMessage
+	size  int
+}
+
+// Add appends logs, or returns an error if they exceed the limit.
+func (r *LogList) Add(logs ...json.RawMessage) error {
 	for _, log := range logs {
-		if r.size += len(log); r.limit > 0 && (len(r.logs) >= r.limit || r.size > r.limit*bytesPerLog) {
+		if r.size += len(log); r.Limit > 0 && (len(r.Logs) >= r.Limit || r.size > r.Limit*bytesPerLog) {
 			block, _ := ParseBlockNumber(gjson.GetBytes(log, "blockNumber").Str)
-			return TooManyLogs(len(r.logs), r.from, block)
+			return TooManyLogs(len(r.Logs), r.From, block)
 		}
-		r.logs = append(r.logs, log)
+		r.Logs = append(r.Logs, log)
 	}
 	return nil
 }

@@ -29,6 +29,7 @@ type batchItem struct {
 	handler   Handler
 	response  []byte
 	forwarded bool
+	refused   bool
 }
 
 // AnswerBatch returns the response to a batch, or nil if the batch has only notifications. Each request sees the effects of
@@ -46,6 +47,9 @@ func (t *Table) AnswerBatch(ctx context.Context, reqs []*jsonrpc.Request, module
 	for i, item := range items {
 		if item.forwarded {
 			item.response = t.amend(ctx, item.req, item.response, start)
+		}
+		if !item.refused {
+			item.response = t.amendPast(ctx, item.req, item.response)
 		}
 		t.logWrite(auth.FromContext(ctx), item.req, item.response)
 		if !item.req.IsNotification() {
@@ -90,7 +94,7 @@ func (t *Table) runBatch(ctx context.Context, reqs []*jsonrpc.Request, modules [
 			item.handler, err = t.resolve(ctx, req, modules)
 		}
 		if err != nil {
-			item.response = req.Response(nil, err)
+			item.response, item.refused = req.Response(nil, err), true
 		} else if item.handler != nil && items[first].handler == nil {
 			finishGroup(i)
 		}
@@ -104,7 +108,7 @@ func (t *Table) runGroup(ctx context.Context, items []batchItem) {
 	var wg sync.WaitGroup
 	for i := range items {
 		if item := &items[i]; item.handler != nil && ctx.Err() == nil {
-			wg.Go(func() { item.response = run(ctx, item.req, item.handler, nil) })
+			wg.Go(func() { item.response = run(ctx, item.req, item.handler) })
 		}
 	}
 	wg.Wait()

@@ -8,19 +8,18 @@ import (
 	"sync"
 	"time"
 
-	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
 const (
-	filterLifetime   = 5 * time.Minute // geth keeps a filter at least this long after it was last polled
+	filterLifetime   = 10 * time.Minute // geth keeps a filter at most this long after it was last polled
 	maxLongFilters   = 1000
 	maxLongFilterLen = 16 << 10 // bytes of its query
 )
 
 // longFilters remembers the queries of geth's filters over many blocks. geth answers for all other filters.
 type longFilters struct {
-	geth *geth.Client
+	table *Table
 
 	mu   sync.Mutex
 	byID map[string]longFilter
@@ -31,9 +30,9 @@ type longFilter struct {
 	expires time.Time
 }
 
-// IndexFilterLogs makes eth_getFilterLogs use the log index and the limit for logs, as eth_getLogs does.
+// IndexFilterLogs makes eth_getFilterLogs use the history, the log index and the limit for logs, as eth_getLogs does.
 func (t *Table) IndexFilterLogs() {
-	f := &longFilters{geth: t.geth, byID: map[string]longFilter{}}
+	f := &longFilters{table: t, byID: map[string]longFilter{}}
 	t.Add("eth_newFilter", Method{Amend: f.remember})
 	t.Add("eth_getFilterChanges", Method{Route: f.renew})
 	t.Add("eth_uninstallFilter", Method{Route: f.forget})
@@ -43,13 +42,19 @@ func (t *Table) IndexFilterLogs() {
 func (f *longFilters) remember(_ context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
 	query := &jsonrpc.Request{Version: "2.0", Method: "eth_getLogs", ID: json.RawMessage("1"), Params: slices.Clone(req.Params)}
 	var id string
-	if len(req.Params) > maxLongFilterLen || !f.geth.IsLongLogQuery(query) || jsonrpc.DecodeResult(response, &id) != nil {
+	isOld := false // geth's own answer would then be wrong, and not only slow
+	if past := f.table.Past; past != nil {
+		handler, _ := past.Route(query)
+		isOld = handler != nil
+	}
+	isLong := len(req.Params) <= maxLongFilterLen && f.table.geth.IsLongLogQuery(query)
+	if !isOld && !isLong || jsonrpc.DecodeResult(response, &id) != nil {
 		return response
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	maps.DeleteFunc(f.byID, func(_ string, filter longFilter) bool { return filter.expires.Before(start) })
-	if len(f.byID) < maxLongFilters {
+	if isOld || len(f.byID) < maxLongFilters {
 		f.byID[id] = longFilter{query, start.Add(filterLifetime)}
 	}
 	return response
@@ -78,5 +83,5 @@ func (f *longFilters) logs(req *jsonrpc.Request) (Handler, error) {
 	if req.NumParams() != 1 || !filter.expires.After(time.Now()) {
 		return nil, nil
 	}
-	return func(ctx context.Context) (any, error) { return f.geth.GetLogs(ctx, filter.query) }, nil
+	return func(ctx context.Context) (any, error) { return Ask(ctx, filter.query) }, nil
 }

@@ -60,6 +60,8 @@ type Table struct {
 	Check func(*jsonrpc.Request) error
 	// Context adds values to the context of each request, which tells shared methods which table was asked. It may be nil.
 	Context func(context.Context) context.Context
+	// Past is nil unless the chain continues another one.
+	Past Past
 
 	geth       *geth.Client
 	methods    map[string]entry
@@ -76,12 +78,12 @@ type entry struct {
 
 // Clone returns a copy of the table, to which other methods can be added.
 func (t *Table) Clone() *Table {
-	return &Table{Check: t.Check, Context: t.Context, geth: t.geth, methods: maps.Clone(t.methods), hasPrivate: t.hasPrivate}
+	return &Table{Check: t.Check, Context: t.Context, Past: t.Past, geth: t.geth, methods: maps.Clone(t.methods), hasPrivate: t.hasPrivate}
 }
 
 // WithoutPrivate returns a copy of the table without the private methods. It answers as a node that is no party of any contract.
 func (t *Table) WithoutPrivate() *Table {
-	public := &Table{geth: t.geth, methods: map[string]entry{}}
+	public := &Table{Past: t.Past, geth: t.geth, methods: map[string]entry{}}
 	for name, e := range t.methods {
 		for _, m := range e.added {
 			if !m.Private {
@@ -129,12 +131,7 @@ func (t *Table) Add(name string, m Method) {
 func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []string) []byte {
 	ctx, start := t.context(ctx), time.Now()
 	handler, err := t.resolve(ctx, req, modules)
-	response := run(ctx, req, handler, err)
-	if response == nil && t.sends(req) {
-		response = t.send(ctx, []*jsonrpc.Request{req})[0]
-	} else if response == nil {
-		response = t.amend(ctx, req, t.forward(ctx, req), start)
-	}
+	response := t.respond(ctx, req, handler, err, start)
 	t.logWrite(auth.FromContext(ctx), req, response)
 	if req.IsNotification() {
 		return nil
@@ -142,7 +139,22 @@ func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []stri
 	return response
 }
 
+// respond returns the response for the outcome of resolve.
+func (t *Table) respond(ctx context.Context, req *jsonrpc.Request, handler Handler, err error, start time.Time) []byte {
+	if err != nil {
+		return req.Response(nil, err)
+	}
+	response := run(ctx, req, handler)
+	if response == nil && t.sends(req) {
+		response = t.send(ctx, []*jsonrpc.Request{req})[0]
+	} else if response == nil {
+		response = t.amend(ctx, req, t.forward(ctx, req), start)
+	}
+	return t.amendPast(ctx, req, response)
+}
+
 func (t *Table) context(ctx context.Context) context.Context {
+	ctx = context.WithValue(ctx, tableKey{}, t)
 	if t.Context == nil {
 		return ctx
 	}
@@ -193,7 +205,7 @@ func (t *Table) resolve(ctx context.Context, req *jsonrpc.Request, modules []str
 	case strings.HasSuffix(req.Method, "_unsubscribe"):
 		routes = append(slices.Clip(routes), unsubscribe)
 	}
-	return firstHandler(req, routes)
+	return firstHandler(req, t.withPast(routes))
 }
 
 // firstHandler asks the routes in order. If the handler that it returns passes, the remaining routes are asked.
@@ -223,11 +235,8 @@ func firstHandler(req *jsonrpc.Request, routes []Route) (Handler, error) {
 	return nil, nil
 }
 
-// run returns the response for the outcome of resolve, or nil if geth is to answer.
-func run(ctx context.Context, req *jsonrpc.Request, handler Handler, err error) (response []byte) {
-	if err != nil {
-		return req.Response(nil, err)
-	}
+// run returns a handler's response, or nil if geth is to answer.
+func run(ctx context.Context, req *jsonrpc.Request, handler Handler) (response []byte) {
 	if handler == nil {
 		return nil
 	}

@@ -108,7 +108,9 @@ func route(t *testing.T, message string) (response, sent string) {
 		return string(jsonrpc.ErrorResponse(err)), ""
 	}
 	handler, err := NewTable(geth.NewClient(""), true).resolve(t.Context(), reqs[0], []string{"eth", "admin"})
-	if response := run(t.Context(), reqs[0], handler, err); response != nil {
+	if err != nil {
+		return string(reqs[0].Response(nil, err)), ""
+	} else if response := run(t.Context(), reqs[0], handler); response != nil {
 		return string(response), ""
 	}
 	return "", string(reqs[0].Encode())

@@ -8,10 +8,12 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/history"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
@@ -132,6 +134,7 @@ var refusals = map[string][]need{
 
 type served struct {
 	private.Scene
+	past    history.Gate
 	tableAt func(path string) *methods.Table
 }
 
@@ -146,7 +149,7 @@ func serve(t *testing.T, state string) served {
 	box.Register(table)
 	api := privateapi.New(s.Node, client, box)
 	api.Register(table)
-	return served{s, func(path string) *methods.Table { return privateapi.TableAt(path, table, api) }}
+	return served{s, api, func(path string) *methods.Table { return privateapi.TableAt(path, table, api) }}
 }
 
 func (s served) ask(path, method, params string) gjson.Result {
@@ -184,6 +187,11 @@ func TestEveryPrivateMethodPassesTheGate(t *testing.T) {
 						}
 					})
 				}
+			}
+			// The history from before a migration passes the same gate; see also the tests of the package history.
+			err := s.past.EnterPast(t.Context(), s.Block.NumberU64(), []common.Address{s.Contract}, false)
+			if (err != nil) != slices.Contains(refusals[state], results) {
+				t.Errorf("the private history: %v", err)
 			}
 			asking.Wait()
 		})

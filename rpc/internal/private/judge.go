@@ -21,6 +21,9 @@ func (a *agreement) Judge(block uint64, scope Scope) error {
 	} else if err == nil && scope.Parties != nil {
 		err = a.judgeGroup(scope.Parties, block)
 	}
+	if err == nil && scope.BeforeImport {
+		err = a.judgeImports(scope.Addresses)
+	}
 	if err == nil && scope.AllGroups {
 		err = cmp.Or(a.judgeUnknown(block), a.judgeNewGroups())
 	}
@@ -222,4 +225,16 @@ func (a *agreement) judgeHistory(contract common.Address, block uint64) error {
 		}
 	}
 	return err
+}
+
+// judgeImports refuses if this node has imported one of some contracts, or any if none is named.
+func (a *agreement) judgeImports(named []common.Address) error {
+	for _, p := range a.extensions {
+		for _, contract := range p.Contracts[:min(len(p.Imports), len(p.Contracts))] {
+			if a.contracts[contract] != nil && (len(named) == 0 || slices.Contains(named, contract)) {
+				return refusal(ReasonNoHistory, "the private contract %v came from another chain", contract)
+			}
+		}
+	}
+	return nil
 }

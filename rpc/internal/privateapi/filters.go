@@ -105,12 +105,7 @@ func (api *API) filterLogs(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, nil
 	}
 	query := &jsonrpc.Request{Method: "eth_getLogs", Params: filter.params}
-	return func(ctx context.Context) (any, error) {
-		if logs, err := api.mergedLogs(ctx, query, filter.cursor.query); err != methods.ErrPass {
-			return logs, err
-		}
-		return api.geth.GetLogs(ctx, query)
-	}, nil
+	return func(ctx context.Context) (any, error) { return methods.Ask(ctx, query) }, nil
 }
 
 // uninstallFilter answers eth_uninstallFilter.

@@ -110,7 +110,7 @@ func (api *API) numberPublicLogs(ctx context.Context, logs []json.RawMessage) er
 		json.Unmarshal(logs[i], &place) // geth wrote it
 		var added uint
 		if added, err = view.LogsBefore(view.chain, blockOf(logs[i]), uint(place.TransactionIndex)); added > 0 {
-			logs[i] = withFields(logs[i], fields{"logIndex": place.LogIndex + hexutil.Uint(added)})
+			logs[i] = jsonrpc.WithFields(logs[i], jsonrpc.Fields{"logIndex": place.LogIndex + hexutil.Uint(added)})
 		}
 	}
 	return err

@@ -50,9 +50,9 @@ func withHash(receipt any, hash common.Hash) json.RawMessage {
 	text := jsonrpc.Marshal(receipt)
 	var logs []any
 	for _, log := range gjson.GetBytes(text, "logs").Array() {
-		logs = append(logs, withFields(json.RawMessage(log.Raw), fields{"transactionHash": hash}))
+		logs = append(logs, jsonrpc.WithFields(json.RawMessage(log.Raw), jsonrpc.Fields{"transactionHash": hash}))
 	}
-	return withFields(text, fields{"transactionHash": hash, "logs": listOf(logs)})
+	return jsonrpc.WithFields(text, jsonrpc.Fields{"transactionHash": hash, "logs": jsonrpc.List(logs)})
 }
 
 // mergedReceipt returns the receipt of the private transaction if this node is a party, and the public receipt otherwise. A
@@ -83,7 +83,7 @@ func (api *API) showReceipt(ctx context.Context, public json.RawMessage, receipt
 		return api.withRevertReason(ctx, public), nil
 	}
 	err := api.numberPublicLogs(ctx, logs)
-	return withFields(public, fields{"logs": logs}), err
+	return jsonrpc.WithFields(public, jsonrpc.Fields{"logs": logs}), err
 }
 
 // privateReceipt is like mergedReceipt, without public receipts.
@@ -124,7 +124,7 @@ func (api *API) blockReceipts(ctx context.Context, list gjson.Result) (_ any, er
 			return nil, advisePublic(ctx, err)
 		}
 	}
-	return listOf(receipts), nil
+	return jsonrpc.List(receipts), nil
 }
 
 // ownResult is privateResult for the chain of a final group, which waits for no other group.
@@ -199,7 +199,7 @@ func (api *API) merge(public json.RawMessage, receipt *private.Receipt, chainID 
 	// Indexers take the difference of cumulativeGasUsed and gasUsed for the gas of the earlier transactions.
 	publicGas, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "gasUsed").Str)
 	cumulativeGas, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "cumulativeGasUsed").Str)
-	changes := fields{
+	changes := jsonrpc.Fields{
 		"publicGasUsed": hexutil.Uint64(publicGas), "cumulativeGasUsed": hexutil.Uint64(cumulativeGas - publicGas + receipt.GasUsed),
 		"from": receipt.From, "to": receipt.To, "contractAddress": receipt.Contract,
 		"status": hexutil.Uint64(receipt.Status), "gasUsed": hexutil.Uint64(receipt.GasUsed), "logsBloom": bloomOf(receipt.Logs),
@@ -220,12 +220,12 @@ func (api *API) merge(public json.RawMessage, receipt *private.Receipt, chainID 
 		text, _ := log.MarshalJSON()
 		logs[i] = json.RawMessage(text)
 	}
-	changes["logs"] = listOf(logs)
+	changes["logs"] = jsonrpc.List(logs)
 	if len(receipt.Revert) > 0 {
 		changes["revertReason"] = hexutil.Bytes(receipt.Revert) // GoQuorum's name
 	}
 	if receipt.Reason != "" {
 		changes["reason"] = api.WithNames(receipt.Reason)
 	}
-	return withFields(public, changes)
+	return jsonrpc.WithFields(public, changes)
 }

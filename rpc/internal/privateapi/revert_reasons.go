@@ -10,6 +10,8 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/tidwall/gjson"
+
+	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
 const (
@@ -43,7 +45,7 @@ func (api *API) withRevertReason(ctx context.Context, public json.RawMessage) an
 	if len(reason) == 0 {
 		return public
 	}
-	return withFields(public, fields{"revertReason": reason})
+	return jsonrpc.WithFields(public, jsonrpc.Fields{"revertReason": reason})
 }
 
 // traceReverts returns the data that the transactions of a block reverted with, by their hashes.

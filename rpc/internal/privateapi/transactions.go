@@ -138,12 +138,12 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 		}
 	}
 	v, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "v").Str)
-	return req.Response(withFields(public, fields{"hash": alias, "v": hexutil.Uint64(v + privateMark)}), nil)
+	return req.Response(jsonrpc.WithFields(public, jsonrpc.Fields{"hash": alias, "v": hexutil.Uint64(v + privateMark)}), nil)
 }
 
 // describeSigned describes a user's transaction, at the place of its marker in the chain.
 func describeSigned(tx *types.Transaction, sender common.Address, nonce uint64, marker json.RawMessage) json.RawMessage {
-	changes := fields{"from": sender, "gasPrice": (*hexutil.Big)(tx.GasPrice()), "nonce": hexutil.Uint64(nonce)}
+	changes := jsonrpc.Fields{"from": sender, "gasPrice": (*hexutil.Big)(tx.GasPrice()), "nonce": hexutil.Uint64(nonce)}
 	if tx.Type() < types.DynamicFeeTxType {
 		changes["maxFeePerGas"], changes["maxPriorityFeePerGas"] = nil, nil
 	}
@@ -151,7 +151,7 @@ func describeSigned(tx *types.Transaction, sender common.Address, nonce uint64, 
 		changes[name] = json.RawMessage(cmp.Or(gjson.GetBytes(marker, name).Raw, "null"))
 	}
 	text, _ := tx.MarshalJSON()
-	return withFields(text, changes)
+	return jsonrpc.WithFields(text, changes)
 }
 
 // findRawByAlias amends the methods that return a raw transaction. For the hash that a user has signed at a private URL it
@@ -175,8 +175,8 @@ func (api *API) findRawByAlias(ctx context.Context, req *jsonrpc.Request, respon
 }
 
 // targetFields returns the sender, the recipient and the gas of a private transaction, as changes to its marker.
-func targetFields(payload *private.Transaction) fields {
-	changes := fields{"to": payload.To, "gas": hexutil.Uint64(payload.Gas)}
+func targetFields(payload *private.Transaction) jsonrpc.Fields {
+	changes := jsonrpc.Fields{"to": payload.To, "gas": hexutil.Uint64(payload.Gas)}
 	if tx, sender := signedIn(payload); tx != nil {
 		changes["from"] = sender
 	}
@@ -202,7 +202,7 @@ func (api *API) privateTransaction(req *jsonrpc.Request) (methods.Handler, error
 			if changes["parties"] = payload.Parties; payload.Signed != nil {
 				changes["signedHash"] = crypto.Keccak256Hash(payload.Signed)
 			}
-			return withFields(public, changes), nil
+			return jsonrpc.WithFields(public, changes), nil
 		}
 		// A transaction with v 37 or 38 is its own marker.
 		if len(common.FromHex(gjson.GetBytes(public, "input").Str)) != payloadHashLength {

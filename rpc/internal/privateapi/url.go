@@ -159,13 +159,13 @@ func (u *privateURL) showChainID(ctx context.Context, req *jsonrpc.Request, resp
 	if err != nil {
 		return req.Response(nil, err)
 	}
-	forks := fields{}
+	forks := jsonrpc.Fields{}
 	for name, fork := range result.ForEach {
 		if fork.IsObject() {
-			forks[name.Str] = withFields(json.RawMessage(fork.Raw), fields{"chainId": (*hexutil.Big)(g.chainID)})
+			forks[name.Str] = jsonrpc.WithFields(json.RawMessage(fork.Raw), jsonrpc.Fields{"chainId": (*hexutil.Big)(g.chainID)})
 		}
 	}
-	return req.Response(withFields(json.RawMessage(result.Raw), forks), nil)
+	return req.Response(jsonrpc.WithFields(json.RawMessage(result.Raw), forks), nil)
 }
 
 // read returns the route of a method that runs a call as one of the URL's parties.

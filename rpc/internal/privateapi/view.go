@@ -1,8 +1,10 @@
 package privateapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"slices"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -119,11 +121,36 @@ func (u *privateURL) describe(ctx context.Context, call groupCall, marker json.R
 		}
 		return describeSigned(call.signed, call.From, nonce, marker), true, nil
 	}
+	if !isToMarker(marker) {
+		return u.describeStored(ctx, call, marker)
+	}
 	payload, err := u.ownPayload(ctx, marker)
 	if payload == nil || payload.Signed != nil { // a signed transaction that was refused never joined the group's chain
 		return nil, false, err
 	}
 	return withCall(marker, payload), true, nil
+}
+
+func isToMarker(tx json.RawMessage) bool {
+	return common.HexToAddress(gjson.GetBytes(tx, "to").Str) == private.MarkerAddress
+}
+
+// describeStored is describe for a transaction that was signed with v 37 or 38, as web3js-quorum does. It is its own marker, and
+// its payload has only its data.
+func (u *privateURL) describeStored(ctx context.Context, call groupCall, tx json.RawMessage) (_ json.RawMessage, isOwn bool, _ error) {
+	isOwn = call.view.chain.IsOrdered(call.Block) && call.view.chain.Shows(call.Receipt)
+	if contract := cmp.Or(call.To, call.Contract); contract != nil && !call.view.chain.IsOrdered(call.Block) {
+		parties, _ := u.api.Contract(*contract)
+		isOwn = slices.Equal(parties, call.view.group.Parties)
+	}
+	if !isOwn {
+		return nil, false, nil
+	}
+	payload, err := u.api.Payload(ctx, common.FromHex(gjson.GetBytes(tx, "input").Str))
+	if payload == nil {
+		return nil, false, err
+	}
+	return jsonrpc.WithFields(tx, jsonrpc.Fields{"input": hexutil.Bytes(payload.Data)}), true, nil
 }
 
 // ownPayload returns the private transaction of a marker, or nil unless its parties had the group's chain id at the time.
@@ -150,12 +177,15 @@ func (u *privateURL) ownPayload(ctx context.Context, marker json.RawMessage) (*p
 func withCall(marker json.RawMessage, payload *private.Transaction) json.RawMessage {
 	changes := targetFields(payload)
 	changes["input"] = hexutil.Bytes(payload.Data)
-	return withFields(marker, changes)
+	return jsonrpc.WithFields(marker, changes)
 }
 
 // showPrivateCall amends eth_getTransactionByHash, as tools expect the call that they sent.
-func (u *privateURL) showPrivateCall(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
+func (u *privateURL) showPrivateCall(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
 	marker := json.RawMessage(gjson.GetBytes(response, "result").Raw)
+	if v := gjson.GetBytes(marker, "v").Str; !isToMarker(marker) && slices.Contains([]string{"0x1b", "0x1c", "0x25", "0x26"}, v) {
+		return amendResult(u.showTransaction)(ctx, req, response, start)
+	}
 	payload, err := u.ownPayload(ctx, marker)
 	if err != nil {
 		return req.Response(nil, err)
@@ -168,13 +198,13 @@ func (u *privateURL) showPrivateCall(ctx context.Context, req *jsonrpc.Request, 
 // callOf returns the entry of callsIn for one of geth's transactions, or nil.
 func (u *privateURL) callOf(ctx context.Context, tx gjson.Result) (*groupCall, error) {
 	block, isInBlock := geth.ParseBlockNumber(tx.Get("blockNumber").Str)
-	if !isInBlock || tx.Get("blockHash").Str == "" || common.HexToAddress(tx.Get("to").Str) != private.MarkerAddress {
+	if !isInBlock || tx.Get("blockHash").Str == "" || len(tx.Get("input").Str) != len("0x")+2*payloadHashLength {
 		return nil, nil
 	}
 	_, calls, err := u.callsIn(ctx, block)
-	hash := common.HexToHash(tx.Get("hash").Str)
+	index, _ := hexutil.DecodeUint64(tx.Get("transactionIndex").Str) // its hash may be an alias
 	for _, call := range calls {
-		if call.Transaction == hash {
+		if uint64(call.Index) == index {
 			return &call, nil
 		}
 	}

@@ -84,11 +84,11 @@ func (api *API) showBlock(ctx context.Context, block gjson.Result) (any, error) 
 		results, err = view.Results(number)
 	}
 	if err != nil {
-		return withBloom(block, anyLog, fields{}), nil // the block's private logs are not known yet
+		return withBloom(block, anyLog, jsonrpc.Fields{}), nil // the block's private logs are not known yet
 	} else if len(results.Logs) == 0 {
 		return nil, nil
 	}
-	return withBloom(block, bloomOf(results.Logs), fields{}), nil
+	return withBloom(block, bloomOf(results.Logs), jsonrpc.Fields{}), nil
 }
 
 // mayHavePrivate reports whether a block has a transaction whose data may be the hash of a payload.
@@ -114,7 +114,7 @@ func (u *privateURL) showBlock(ctx context.Context, number uint64, block gjson.R
 	}
 	list := block.Get("transactions")
 	if !list.Exists() {
-		return withBloom(block, bloomOf(logs), fields{}), nil
+		return withBloom(block, bloomOf(logs), jsonrpc.Fields{}), nil
 	}
 	public := list.Array()
 	transactions := make([]any, len(public))
@@ -130,13 +130,13 @@ func (u *privateURL) showBlock(ctx context.Context, number uint64, block gjson.R
 			transactions[call.Index] = fields
 		}
 	}
-	return withBloom(block, bloomOf(logs), fields{"transactions": listOf(transactions)}), nil
+	return withBloom(block, bloomOf(logs), jsonrpc.Fields{"transactions": jsonrpc.List(transactions)}), nil
 }
 
 func bloomOf(logs []*types.Log) types.Bloom { return types.CreateBloom(&types.Receipt{Logs: logs}) }
 
 // withBloom returns a block or header with some changes, whose bloom also admits all that another bloom admits.
-func withBloom(block gjson.Result, bloom types.Bloom, changes fields) json.RawMessage {
+func withBloom(block gjson.Result, bloom types.Bloom, changes jsonrpc.Fields) json.RawMessage {
 	field := gjson.Get(block.Raw, "logsBloom")
 	var public types.Bloom
 	public.UnmarshalText([]byte(field.Str)) // geth wrote it
@@ -144,5 +144,5 @@ func withBloom(block gjson.Result, bloom types.Bloom, changes fields) json.RawMe
 		bloom[i] |= public[i]
 	}
 	changes["logsBloom"] = bloom
-	return withFields(json.RawMessage(block.Raw), changes)
+	return jsonrpc.WithFields(json.RawMessage(block.Raw), changes)
 }

@@ -147,6 +147,8 @@ func (g *FakeGeth) respond(conn net.Conn, req *jsonrpc.Request) []byte {
 		}
 	}
 	switch req.Method {
+	case "eth_getHeaderByNumber":
+		return req.Response(nil, nil)
 	case "eth_large":
 		return req.Response(strings.Repeat("x", 1<<20), nil)
 	case "eth_subscribe":

@@ -144,6 +144,9 @@ func (p *graphQLProxy) route(ctx context.Context, req graphQLRequest) (graphQLRe
 	if err == nil {
 		err = p.checkPublic(ctx, doc.addresses)
 	}
+	if err == nil {
+		err = p.checkNewBlocks(ctx, doc)
+	}
 	if err != nil {
 		return empty, func(response *http.Response) error { return refuseQuery(response, err) }
 	}

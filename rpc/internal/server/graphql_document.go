@@ -3,6 +3,7 @@ package server
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -21,8 +22,9 @@ const (
 // A document is a parsed GraphQL request.
 type document struct {
 	*ast.QueryDocument
-	fields    []*ast.Field // all fields, also those of fragments
-	addresses []string     // the strings among its values and variables that are addresses
+	fields    []*ast.Field   // all fields, also those of fragments
+	addresses []string       // the strings among its values and variables that are addresses
+	variables map[string]any // with the defaults
 }
 
 // parseDocument parses a request's query, without checking it against a schema: geth does that.
@@ -35,19 +37,21 @@ func parseDocument(req graphQLRequest) (*document, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &document{QueryDocument: parsed}
+	d := &document{QueryDocument: parsed, variables: map[string]any{}}
 	for _, operation := range d.Operations {
 		for _, variable := range operation.VariableDefinitions {
 			d.readValue(variable.DefaultValue)
+			d.variables[variable.Variable], _ = variable.DefaultValue.Value(nil)
 		}
 		d.readSelections(operation.SelectionSet)
 	}
 	for _, fragment := range d.Fragments {
 		d.readSelections(fragment.SelectionSet)
 	}
-	var variables any
+	var variables map[string]any
 	json.Unmarshal(req.Variables, &variables) // geth says what is wrong with them
 	d.readVariable(variables)
+	maps.Copy(d.variables, variables)
 	return d, nil
 }
 

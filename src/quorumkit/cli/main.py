@@ -88,6 +88,7 @@ _COMMANDS = {
         "migrate:migrate",
         "Move a GoQuorum or Clique network to a new bft network, with its private contracts.",
     ),
+    "history": ("history:history", "Give nodes the blocks, receipts and logs from before a migration."),
     "image": ("network:image", "Build the node image for containers."),
     "chart": ("deploy:chart", "Print the path of the Helm chart that comes with this Quorumkit."),
     "systemd": ("deploy:systemd", "Print a systemd unit that starts a network of processes at boot."),
@@ -105,7 +106,7 @@ _SECTIONS = {
     "Members and decisions": "join members validators votes permissions rules private",
     "Operate": "node api-key keys backup restore recover upgrade exec doctor",
     "Test": "verify check load fault rehearse",
-    "Deploy and move": "init image chart systemd export diff migrate tm",
+    "Deploy and move": "init image chart systemd export diff migrate history tm",
 }
 """The commands in the sections of `--help`. One that is not named here comes last."""
 

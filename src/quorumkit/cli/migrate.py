@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import Seconds, WholeRange, json_option
+from quorumkit.cli.options import Seconds, WholeRange, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -19,6 +19,7 @@ from quorumkit.model.values import account_address
 if TYPE_CHECKING:
     from quorumkit.migration.report import ContractResult, Finding, Report
     from quorumkit.migration.times import TimeChoices
+    from quorumkit.platforms.nodes import OpenNetwork
 
 _MAX_ROWS = 50
 _TIMEOUT = 3600.0  # seconds
@@ -86,6 +87,15 @@ def time_choices(convert: Sequence[str], keep: Sequence[str]) -> TimeChoices:
     "[default: an hour; 0 if NEW is a node's directory]",
 )
 @click.option("--drop-later", is_flag=True, help="Continue although the old network has transactions after the block.")
+@click.option(
+    "--history",
+    multiple=True,
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    metavar="FILE",
+    help="With an export as OLD: a file of your own `export history`, as for `history add --trust`.",
+)
+@click.option("--prepare", is_flag=True, help="Only export the history so far, while the applications still run.")
+@click.option("--no-history", is_flag=True, help="Leave the old blocks, receipts and logs behind.")
 @json_option
 def migrate(
     old: Path,
@@ -102,6 +112,9 @@ def migrate(
     first_block: int | None,
     timeout: float | None,
     drop_later: bool,
+    history: Sequence[Path],
+    prepare: bool,
+    no_history: bool,
     as_json: bool,
 ) -> None:
     """Move a GoQuorum or Clique network to a new bft network, with its private contracts.
@@ -113,29 +126,29 @@ def migrate(
 
     \b
     quorumkit migrate old new --dry-run
+    quorumkit migrate old new --prepare
     quorumkit migrate old new
-    quorumkit migrate ours.state ledger
+    quorumkit migrate ours.state ledger --history public.history --history ours.history
     """
     from quorumkit.migration.member import MemberOptions, import_member
     from quorumkit.migration.network import Options, migrate_network
     from quorumkit.operations.network import load_network
 
+    if old.is_dir():
+        refuse_unused("with a network directory as OLD, whose history moves by itself", "history")
+    else:
+        refuse_unused("with an export as OLD: see `quorumkit export history`", "prepare", "no_history")
+    if prepare:
+        _prepare(old, new, node, as_json=as_json)
+        return
     versions, left = _by_address("--use", use), {parse_address(text) for text in leave}
     times = time_choices(convert_times, keep_times)
     with ProgressLine(quiet=as_json) as progress:
         if old.is_dir():
             if parties or timeout is not None:
                 raise UsageError("--parties and --timeout: only with an export, as a network directory has all parties")
-            if not directory_at(old).exists():
-                raise UsageError(
-                    f"{old} is no network directory of Quorumkit",
-                    hint="to move any other GoQuorum network, each member exports its node with "
-                    "`quorumkit export state --rpc`: see docs/how-to/leave-goquorum.md",
-                )
-            options = Options(height, node, versions, left, drop_later, dry_run, first_block, times)
-            source = load_network(directory_at(old))
-            source.require_all("migrate DIR", "it moves every member's keys; a member migrates its own export")
-            report = migrate_network(source, NetworkDirectory(new), options, progress)
+            options = Options(height, node, versions, left, drop_later, dry_run, first_block, times, not no_history)
+            report = migrate_network(_old_network(old), NetworkDirectory(new), options, progress)
         else:
             if height is not None or node or drop_later or first_block:
                 raise UsageError(
@@ -147,7 +160,10 @@ def migrate(
             files = {address: Path(name) for address, name in versions.items()}
             keys = {address: text.split(",") for address, text in _by_address("--parties", parties).items()}
             report = import_member(
-                old, load_network(directory), MemberOptions(files, keys, left, times, dry_run, timeout), progress
+                old,
+                load_network(directory),
+                MemberOptions(files, keys, left, times, dry_run, timeout, history),
+                progress,
             )
     if as_json:
         print_json(report.to_json())
@@ -156,6 +172,33 @@ def migrate(
         _print_summary(report, new)
     if not report.ok:
         raise click.exceptions.Exit(1)
+
+
+def _old_network(path: Path) -> OpenNetwork:
+    from quorumkit.operations.network import load_network
+
+    if not directory_at(path).exists():
+        raise UsageError(
+            f"{path} is no network directory of Quorumkit",
+            hint="to move any other GoQuorum network, each member exports its node with "
+            "`quorumkit export state --rpc`: see docs/how-to/leave-goquorum.md",
+        )
+    network = load_network(directory_at(path))
+    network.require_all("migrate DIR", "it moves every member's keys; a member migrates its own export")
+    return network
+
+
+def _prepare(old: Path, new: Path, node: str | None, *, as_json: bool) -> None:
+    from quorumkit.migration.network import prepare_migration
+
+    others = click.get_current_context().params.keys() - {"old", "new", "node", "prepare", "as_json"}
+    refuse_unused("with --prepare, which only exports the history", *sorted(others))
+    with ProgressLine(quiet=as_json) as progress:
+        block = prepare_migration(_old_network(old), NetworkDirectory(new), node, progress)
+    if as_json:
+        print_json({"ok": True, "block": block})
+    else:
+        print_done(f"the history up to block {block} is ready, so the migration to {new} reads only later blocks")
 
 
 def parse_address(text: str) -> str:
@@ -249,4 +292,5 @@ def _print_summary(report: Report, new: Path) -> None:
         print_done(f"{what} would move to {new}")
     elif report.ok:
         dropped = f"; {report.later_transactions} later transaction(s) did not" if report.later_transactions else ""
-        print_done(f"{what} moved to {new}, verified by their roots{dropped}")
+        past = ", with the history" if report.history else ""
+        print_done(f"{what} moved to {new}, verified by their roots{past}{dropped}")

@@ -461,7 +461,8 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     state = alloc if alloc and is_export(alloc) else None
     if state:
         fields |= {"genesis.alloc": None, "genesis.state_sha256": sha256_of(state)}
-        defaults = {} if directory.exists() else default_fields(state, is_member=fields["member.name"] is not None)
+        is_member, first = fields["member.name"] is not None, fields["genesis.first_block"]
+        defaults = {} if directory.exists() else default_fields(state, is_member=is_member, first_block=first)
         fields |= {name: value for name, value in defaults.items() if fields.get(name) is None}
     elif alloc:
         fields["genesis.alloc"] = alloc_in(alloc)

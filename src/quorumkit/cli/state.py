@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from quorumkit.cli.history import export_history
 from quorumkit.cli.migrate import filler_words, parse_address, print_findings, time_choices, time_options
 from quorumkit.cli.options import Renamed, WholeRange, directory_argument, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
@@ -20,6 +21,7 @@ from quorumkit.model.node_directory import directory_at
 from quorumkit.model.values import format_ether
 
 if TYPE_CHECKING:
+    from quorumkit.migration.old_manager import OldManager
     from quorumkit.migration.report import Finding
     from quorumkit.migration.times import TimeChoices
     from quorumkit.operations.exports.state import AccountDifference, Form
@@ -127,6 +129,10 @@ def export() -> None:
     """
 
 
+export.add_command(export_history)
+_FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
+
+
 @export.command()
 @directory_argument
 @click.option(
@@ -202,6 +208,12 @@ def chain(directory: NetworkDirectory, *, to: Path, as_json: bool) -> None:
     metavar="URL",
     help="With --private: the socket or HTTP URL of the node's transaction manager, which knows the parties.",
 )
+@click.option("--tm-tls-ca", type=_FILE, metavar="FILE", help="With --tm https://…: the authority of its certificate.")
+@click.option("--tm-tls-cert", type=_FILE, metavar="FILE", help="With --tm https://…: GoQuorum's client certificate.")
+@click.option("--tm-tls-key", type=_FILE, metavar="FILE", help="The key of that certificate.")
+@click.option(
+    "--history", type=_FILE, metavar="FILE", help="With --tm: the node's private history, to read only later blocks."
+)
 @click.option("--contract", "contracts", multiple=True, metavar="ADDRESS", help="With --private: only this contract.")
 @time_options
 @json_option
@@ -215,6 +227,10 @@ def state(
     url: str | None,
     private: bool,
     tm: str | None,
+    tm_tls_ca: Path | None,
+    tm_tls_cert: Path | None,
+    tm_tls_key: Path | None,
+    history: Path | None,
     contracts: Sequence[str],
     convert_times: Sequence[str],
     keep_times: Sequence[str],
@@ -237,6 +253,7 @@ def state(
         raise UsageError("--tm and --contract: only with --private")
     if private and (url is None or form != "state"):
         raise UsageError("--private needs --rpc, and cannot be written --format alloc")
+    manager = _old_manager(tm, tm_tls_ca, tm_tls_cert, tm_tls_key)
     times = time_choices(convert_times, keep_times)
     if times.decided and (private or url is None):
         raise UsageError(
@@ -249,7 +266,16 @@ def state(
             raise UsageError("--node: not with --rpc, which names the node")
         asyncio.run(
             _export_url(
-                url, to, height, form, private=private, tm=tm, contracts=contracts, times=times, as_json=as_json
+                url,
+                to,
+                height,
+                form,
+                private=private,
+                manager=manager,
+                history=history,
+                contracts=contracts,
+                times=times,
+                as_json=as_json,
             )
         )
         return
@@ -266,6 +292,18 @@ def state(
         )
 
 
+def _old_manager(tm: str | None, *tls_files: Path | None) -> OldManager | None:
+    from quorumkit.migration.old_manager import OldManager, client_tls
+    from quorumkit.migration.old_node import parse_endpoint
+
+    if not (tm or "").strip().lower().startswith("https://"):
+        refuse_unused("without --tm https://…", "tm_tls_ca", "tm_tls_cert", "tm_tls_key")
+    if not tm:
+        refuse_unused("without --tm", "history")
+        return None
+    return OldManager(parse_endpoint(tm, "tm.ipc"), client_tls(*tls_files) if any(tls_files) else None)
+
+
 async def _export_url(
     url: str,
     to: Path | None,
@@ -273,12 +311,14 @@ async def _export_url(
     form: Form,
     *,
     private: bool,
-    tm: str | None,
+    manager: OldManager | None,
+    history: Path | None,
     contracts: Sequence[str],
     times: TimeChoices,
     as_json: bool,
 ) -> None:
     """Exports from a GoQuorum node that has no network directory, and prints the result."""
+    from quorumkit.migration.contracts import each_contract
     from quorumkit.migration.export import export_private, export_public
     from quorumkit.migration.old_node import connect, parse_endpoint
     from quorumkit.migration.times import undecided_words
@@ -286,25 +326,30 @@ async def _export_url(
 
     endpoint, only = parse_endpoint(url), {parse_address(text) for text in contracts}
     name = shown_urls([endpoint])[endpoint] if isinstance(endpoint, str) else str(endpoint)
-    manager = parse_endpoint(tm, "tm.ipc") if tm else None
     findings: list[Finding] = []
     with ProgressLine(quiet=as_json) as progress:
         async with connect(endpoint, name) as node:
             if private:
-                exported = await export_private(node, to, height, progress, manager=manager, only=only)
+                exported = await export_private(node, to, height, progress, manager=manager, history=history, only=only)
             else:
                 exported, findings = await export_public(node, to, height, progress, form=form, times=times)
             later = await node.transactions_after(exported.block)
+    known = [bool(each.parties) for each in each_contract(Path(exported.file))] if private else []
     if as_json:
-        print_json({**exported.to_json(), "later_transactions": later, "findings": [*map(asdict, findings)]})
+        counts = {"contracts": len(known), "contracts_with_parties": sum(known)} if private else {}
+        print_json({**exported.to_json(), **counts, "later_transactions": later, "findings": [*map(asdict, findings)]})
         return
     print_findings(findings)
     if undecided := sum(bool(finding.slots) for finding in findings):
         warn(f"no network can begin with this file yet, as {undecided_words(undecided)}")
     if not private and form == "state":
         print_line(filler_words(exported.block + 1))
-    if private and not tm and not contracts:
+    if private and not manager and not contracts:
         warn("without --tm the file has no parties, so `quorumkit migrate` needs --parties for your contracts")
+    if manager:
+        print_line(
+            f"{sum(known)} of {len(known)} contracts have their parties: a node knows those of the contracts it created"
+        )
     if later:
         warn(f"{later} transaction(s) after block {exported.block} are not in the file")
     print_done(

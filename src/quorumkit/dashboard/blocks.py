@@ -11,7 +11,7 @@ from typing import Any
 from quorumkit.dashboard.clients import Clients
 from quorumkit.dashboard.view import View
 from quorumkit.errors import RpcError
-from quorumkit.ethereum.rpc import expecting, final_block
+from quorumkit.ethereum.rpc import PRUNED_HISTORY, expecting, final_block
 from quorumkit.model.consensus import consensus_of
 
 MAX_BLOCKS = 240
@@ -153,7 +153,12 @@ class Blocks:
         self._rows[block.number] = self._edition, block
 
     async def _ask(self, number: str) -> Any:
-        return await self._clients.call("eth_getBlockByNumber", number, False)
+        try:
+            return await self._clients.call("eth_getBlockByNumber", number, False)
+        except RpcError as error:
+            if error.code != PRUNED_HISTORY:
+                raise
+            return None
 
     def _settle(self, final: int) -> None:
         """Marks all blocks up to a number as final now."""

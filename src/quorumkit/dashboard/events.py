@@ -16,7 +16,7 @@ from typing import Any
 
 from quorumkit.dashboard.clients import Clients
 from quorumkit.errors import RpcError
-from quorumkit.ethereum.rpc import UNAUTHORIZED, Client, expecting, quantity
+from quorumkit.ethereum.rpc import PRUNED_HISTORY, UNAUTHORIZED, Client, expecting, quantity
 
 PAGE = 25
 """Events in one page."""
@@ -71,6 +71,7 @@ class History:
     async def page(self, before: Position | None) -> tuple[list[Event], Position | None]:
         """Returns the newest events before a position, the newest first, and the position for the next page, if any."""
         found: list[Event] = []
+        first = 0
         deadline = time.monotonic() + PAGE_TIME
         last = self.head if before is None else min(self.head, before.block - (before.index == 0))
         async with contextlib.aclosing(self._windows(last, newest_first=True)) as windows:
@@ -79,8 +80,8 @@ class History:
                 if len(found) > PAGE:
                     return found[:PAGE], found[PAGE - 1].position
                 if first > 0 and time.monotonic() > deadline:
-                    return found, Position(first, 0)
-        return found, None
+                    break
+        return found, Position(first, 0) if first else None
 
     async def newest(self) -> AsyncGenerator[tuple[int, list[Event]]]:
         """Yields the lowest block that was searched and the events found, in portions, the newest first. Ends after
@@ -109,14 +110,17 @@ class History:
             log["blockTimestamp"] = times[number]
 
     async def _windows(self, high: int, *, newest_first: bool) -> AsyncGenerator[tuple[int, list[Event]]]:
-        """Yields the first block and the events of each window, until the blocks from 0 to `high` are covered."""
-        low, size = 0, _FIRST_WINDOW
+        """Yields the first block and the events of each window, until the blocks from 0 to `high` are covered. A
+        search from the newest block ends where a node's history does, so only the next page has that error."""
+        low, size, newest = 0, _FIRST_WINDOW, high
         while low <= high:
             first, last = (max(low, high - size + 1), high) if newest_first else (low, min(high, low + size - 1))
             began = time.monotonic()
             try:
                 events = await self._read(first, last)
             except RpcError as error:
+                if first == last < newest and newest_first and error.code == PRUNED_HISTORY:
+                    return
                 if first == last or error.code == UNAUTHORIZED:
                     raise
                 size = max(1, (last - first + 1) // 8)

@@ -108,6 +108,7 @@ class Duties:
         self._duties[node] = [
             Duty(node, "it stores payloads", probes.payloads),
             Duty(node, "it reads its past", probes.past),
+            Duty(node, "it reads the history from before its migration", probes.history),
             Duty(node, "its databases are whole", probes.databases),
             Duty(node, "it could start again", probes.start),
         ]

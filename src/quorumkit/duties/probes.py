@@ -38,10 +38,11 @@ _CHECK_DISK = "check that its disk has room, and is not mounted read-only"
 
 @dataclass
 class _Positions:
-    """The next block and file to read. They stay at damage, so that a restart does not hide it."""
+    """The next block, file and history segment to read. They stay at damage, so that a restart does not hide it."""
 
     block: int = 0
     file: str = ""
+    segment: int = 0
 
 
 class Probes:
@@ -52,8 +53,8 @@ class Probes:
         self._at = _Positions()
         with contextlib.suppress(OSError, ValueError, TypeError, KeyError):
             stored = json.loads((node.directory / _POSITIONS).read_bytes())
-            self._at = _Positions(abs(int(stored["block"])), str(stored["file"]))
-        self._file_debt = self._block_debt = 0
+            self._at = _Positions(abs(int(stored["block"])), str(stored["file"]), int(stored.get("segment", 0)) % 2**32)
+        self._file_debt = self._block_debt = self._history_debt = 0
         self._first_block: int | None = None
         network = NetworkDirectory(node.directory.parent.parent)
         self._network = network if network.nodes == node.directory.parent and network.exists() else None
@@ -97,6 +98,23 @@ class Probes:
                     self._block_debt = verdict["bytes"]
                     break
                 ends += not self._at.block
+        return []
+
+    async def history(self, thorough: bool) -> list[Problem]:
+        self._history_debt = 0 if thorough else max(0, self._history_debt - _FILE_BYTES)
+        if self._history_debt or self._first_block == 1 or keeper_of(self._node.record) is None:
+            return []
+        deadline, ends = time.monotonic() + _THOROUGH, 0 if self._at.segment else 1
+        async with await self._server() as rpc:
+            while ends < 2 and time.monotonic() < deadline:
+                verdict = await rpc.call("quorumkit_checkHistory", self._at.segment, timeout=_TIMEOUT)
+                self._at.segment = verdict["next"]
+                if verdict["damage"]:
+                    return [self._damaged(store, sign) for store, sign in verdict["damage"].items()]
+                if not thorough:
+                    self._history_debt = verdict["bytes"]
+                    break
+                ends += not self._at.segment
         return []
 
     async def databases(self, thorough: bool) -> list[Problem]:

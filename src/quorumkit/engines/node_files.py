@@ -54,7 +54,11 @@ def record_of(network: Network, node: Node) -> NodeRecord:
         access=_access(spec, node),
         keys=spec.keys,
         backup=spec.backup,
-        server=ServerRecord(path_prefixes=spec.rpc.path_prefixes, max_logs=spec.rpc.max_logs),
+        server=ServerRecord(
+            path_prefixes=spec.rpc.path_prefixes,
+            max_logs=spec.rpc.max_logs,
+            missing_history=spec.rpc.missing_history or ("refuse" if spec.genesis.previous_hash else None),
+        ),
         engine=EngineRecord(
             kind=spec.engine.kind,
             version=client.version,

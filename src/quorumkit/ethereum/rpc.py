@@ -401,6 +401,8 @@ _HEAD_POLL = 0.1  # seconds; HTTP has no notifications
 _RETRY_DELAY = 0.05  # seconds between two tries to reach a client that is starting
 
 
+PRUNED_HISTORY = 4444
+"""Error code of a node that lacks the blocks from before a migration."""
 UNAUTHORIZED = 4100
 """Error code of a node that requires an API key, a right, or TLS."""
 

@@ -135,6 +135,8 @@ def _further_terms(spec: NetworkSpec) -> dict[str, int | str]:
     changed: dict[str, int | str] = {name: value for name, value in prices.items() if value != "0"}
     if genesis.first_block > 1:
         changed["genesis.first_block"] = genesis.first_block
+    if genesis.previous_hash:
+        changed["genesis.previous_hash"] = genesis.previous_hash
     if genesis.fork == "amsterdam":
         changed["genesis.fork"] = genesis.fork
     return changed | ({"genesis.fork_times": canonical(genesis.fork_times)} if genesis.fork_times else {})

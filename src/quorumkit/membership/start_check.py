@@ -25,7 +25,7 @@ from quorumkit.model.network import node_name
 from quorumkit.model.node_keys import PASSWORD, check_identity, load_account_key, load_identity, load_keystore
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.seal import check_still_opens, is_open, read_seal
-from quorumkit.model.stores import ANY_NODE, DAMAGE_FOUND, repair_command
+from quorumkit.model.stores import ANY_NODE, DAMAGE_FOUND, HISTORY, PRIVATE_HISTORY, repair_command
 from quorumkit.node.prepare import must_create_chain, read_genesis
 from quorumkit.node.rotation import read_rotation
 from quorumkit.util.manifests import database_damage
@@ -63,6 +63,7 @@ def check_start(directory: Path, *, chain: bool = True, thorough: bool = False) 
         if thorough and (found := directory / DAMAGE_FOUND).exists():
             raise CorruptFileError(f"{directory}: {one_line(found.read_text('utf-8', 'replace'), max_length=500)}")
         _check_database(directory, PRIVATE_STATE, record, thorough=thorough)
+        _check_history(directory)
         if chain:
             _check_chain(directory, record, thorough=thorough)
         else:
@@ -122,6 +123,13 @@ def _check_chain(directory: Path, record: NodeRecord, *, thorough: bool) -> None
     must_create_chain(directory, engine, record, genesis)
     for database in dict.fromkeys([engine.chain, *engine.backup_rules(record.consensus.kind).shared]):
         _check_database(directory, database, record, thorough=thorough)
+
+
+def _check_history(directory: Path) -> None:
+    for store in (HISTORY, PRIVATE_HISTORY):
+        file, added = (directory / path for path in store.paths)
+        if added.exists() and not (file.exists() and file.stat().st_size):
+            raise CorruptFileError(_lost(file).message, hint=store.remedy(ANY_NODE))
 
 
 def _check_database(directory: Path, database: Path, record: NodeRecord, *, thorough: bool) -> None:

@@ -145,6 +145,8 @@ class Agreement:
                 reasons[address] = "another party has it, and your export does not"
             elif self._wanted[address].parties not in ((), change.parties):
                 reasons[address] = "it was proposed for other parties than yours: agree on its --parties"
+            elif needed := {*self._wanted[address].mandatory} & names.keys() - {*change.parties}:
+                reasons[address] = f"the proposal leaves out {names[min(needed)]}, a mandatory recipient"
             elif left_out := {*self._wanted[address].extended_to} - {*change.parties}:
                 reasons[address] = (
                     f"you extended it to {names.get(min(left_out), min(left_out))}, and the proposal leaves that party "

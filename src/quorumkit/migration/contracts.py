@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any
@@ -31,6 +31,10 @@ class Origin:
     """Whether contracts got their time in nanoseconds, as with raft."""
     undecided_times: int = 0
     """Number of public contracts that may still have such times, and on which nobody has decided."""
+    always_sent_to: Sequence[str] = ()
+    """Keys that the node's transaction manager added to every transaction."""
+    last_sent_to: Sequence[str] = ()
+    """If the manager does not tell these: the participants of its last transaction, who include them."""
 
 
 def origin_of(export: Path) -> Origin:
@@ -60,6 +64,8 @@ class Contract:
     offset: int
     extended_to: tuple[str, ...] = ()
     """Keys of the parties that this node added to a contract whose other parties it does not know."""
+    mandatory: tuple[str, ...] = ()
+    """Keys of the parties that cannot be removed."""
 
     @property
     def version(self) -> tuple[str, bytes, int]:
@@ -113,6 +119,7 @@ def each_contract(path: Path) -> Iterator[Contract]:
                     path,
                     offset,
                     _keys(row.get("extended_to", ())),
+                    _keys(row.get("mandatory", ())),
                 )
             offset += len(line)
 

@@ -1,7 +1,8 @@
 """Exports the public or private state of a GoQuorum node that is known only by its URL.
 
 Both files have the format of `operations/exports/state.py`. The first line also has the fields of `Origin`. The state
-root of a private export is that of the node's private state, and a contract's line has the fields of `find_parties`.
+root of a private export is that of the node's private state, and a contract's line has the fields of
+`PartySearch.find` and its `mandatory` recipients.
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ from quorumkit.errors import NodeError, RpcError, UsageError
 from quorumkit.ethereum.hashing import EMPTY_ROOT, TrieRoot, encode_account, keccak256, keccak256_hex, rlp_encode
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.migration.contracts import Origin, each_contract, first_row
+from quorumkit.migration.old_manager import OldManager
 from quorumkit.migration.old_node import Dump, OldNode
-from quorumkit.migration.parties import check_manager, find_parties
+from quorumkit.migration.parties import PartySearch
 from quorumkit.migration.report import Finding
 from quorumkit.migration.times import TimeChoices, convert_file, time_findings
 from quorumkit.operations.exports.state import (
@@ -81,27 +83,33 @@ async def export_private(
     height: int | None,
     progress: Progress,
     *,
-    manager: str | Path | None,
+    manager: OldManager | None,
+    history: Path | None = None,
     children: bool = True,
     only: Collection[str] = (),
     roots: StorageRoots | None = None,
 ) -> Exported:
     """Writes the node's private state after a block to a new file with mode 0600, and checks it against the node's
-    private state root. `manager` is the socket or URL of the node's transaction manager; for `children` see
-    `find_parties`. `only` selects contracts, which are then checked against their storage roots. Raises like
-    `export_public`."""
+    private state root. For `manager`, `history` and `children` see `PartySearch`. `only` selects contracts, which are
+    then checked against their storage roots. Raises like `export_public`."""
     header, origin = await _header(node, height)
     path = to or Path(f"chain{header.chain_id}-{header.block}.private.state")
     if path.exists():
         raise file_exists_error(path)
     if manager:
-        await check_manager(manager)
+        await manager.check()
     progress(f"listing the private accounts of {node.name}")
     addresses = await node.private_addresses(header.block)
-    parties: Mapping[str, Mapping[str, Any]] = {}
+    codes = await node.private_codes(addresses, header.block)
+    parties: dict[str, dict[str, list[str]]] = {}
     if manager:
-        codes = await node.private_codes(addresses, header.block)
-        parties = await find_parties(node, manager, header.block, codes, progress, children=children)
+        search = PartySearch(node, manager, header.block, progress, history)
+        parties, always = await search.find(codes, children=children), await manager.always_sends_to()
+        last = await search.last_recipients() if always is None else ()
+        origin = replace(origin, always_sent_to=always or (), last_sent_to=last)
+    for address in codes:
+        if mandatory := await node.mandatory_recipients(address):
+            parties.setdefault(address, {})["mandatory"] = mandatory
     if only:
         dumps = [each async for each in node.private_accounts(addresses & {*only}, header.block) if each[1].get("code")]
         if missing := {*only} - {address for address, _ in dumps}:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import chain
 
 from quorumkit.ethereum.hashing import keccak256
-from quorumkit.migration.bytecode import NUMBER, SELFDESTRUCT, Code, analyse
-from quorumkit.migration.contracts import Contract, is_predeploy
+from quorumkit.migration.bytecode import CHAINID, NUMBER, SELFDESTRUCT, Code, analyse
+from quorumkit.migration.contracts import Contract, Origin, is_predeploy
 from quorumkit.migration.report import Finding
 from quorumkit.operations.exports.state import MissingPreimagesError
 
@@ -28,6 +28,9 @@ def find_changes(public: Iterable[Contract], private: Mapping[str, Contract]) ->
         findings += _code_findings(contract.address, code)
         if contract.parties:
             findings += _references(contract, code, by_number)
+        if contract.parties and CHAINID in code.opcodes:
+            message = "reads the chain id, as permits do: that is the old one at the plain URL, but not at its group's"
+            findings.append(Finding(contract.address, "chain_id", message))
     return sorted(findings, key=lambda finding: (finding.kind, finding.address, finding.message))
 
 
@@ -38,6 +41,21 @@ def block_number_findings(contracts: Iterable[Contract], *, old_block: int, firs
     message = f"reads the block number, which goes back from {old_block} to {first_block}"
     readers = (each.address for each in contracts if NUMBER in each.opcodes())
     return [Finding(address, "block_number", message) for address in readers if not is_predeploy(address)]
+
+
+def regulator_findings(
+    sender: str, origin: Origin, covered: Collection[str], names: Mapping[str, str]
+) -> list[Finding]:
+    """Names the recipients that a node's old manager added, or may have added, to every transaction. `covered` has the
+    node's own key and those of `transaction_manager.always_for`."""
+    keys = [key for key in origin.always_sent_to or origin.last_sent_to if key not in covered]
+    others = ", ".join(names.get(key, key) for key in keys)
+    if origin.always_sent_to:
+        fact = f"the old manager of {sender} added {others} to every transaction"
+    else:
+        fact = f"check whether the old manager of {sender} had {others} in alwaysSendTo"
+    message = f"{fact}: such a party gets no new contracts until transaction_manager.always_for names it"
+    return [Finding("", "always_send_to", message)] if keys else []
 
 
 def preimage_findings(error: MissingPreimagesError, *, private: bool) -> list[Finding]:

@@ -15,7 +15,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.exports.state import read_header
 
 
-def default_fields(export: Path, *, is_member: bool) -> dict[str, Any]:
+def default_fields(export: Path, *, is_member: bool, first_block: int | None = None) -> dict[str, Any]:
     """Returns the fields that a new network takes from an export of GoQuorum, unless the user gives others.
 
     Raises:
@@ -29,7 +29,9 @@ def default_fields(export: Path, *, is_member: bool) -> dict[str, Any]:
         raise UsageError(
             f"{export} is from raft", hint=f"in `quorumkit export state`, {undecided_words(origin.undecided_times)}"
         )
-    fields = {"chain_id": header.chain_id, "genesis.first_block": header.block + 1}
+    fields: dict[str, Any] = {"chain_id": header.chain_id, "genesis.first_block": header.block + 1}
+    if header.block and first_block in (None, header.block + 1):
+        fields["genesis.previous_hash"] = header.block_hash
     return fields | ({"genesis.node_balance": 0} if is_member else {})  # nobody gets ether by founding
 
 

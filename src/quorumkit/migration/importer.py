@@ -146,6 +146,7 @@ def batches(contracts: Iterable[Contract], most: int | None = None) -> Iterator[
 
 def _parts(contract: Contract) -> Iterator[dict[str, Any]]:
     account = {"parties": contract.parties, "nonce": contract.nonce, "code": f"0x{contract.code().hex()}"}
+    account["mandatory"] = [key for key in contract.mandatory if key in contract.parties]
     part: dict[str, Any] = {"contract": contract.address, "account": account, "storage": {}}
     for key, value in contract.storage():
         if len(part["storage"]) == _PART_SLOTS:

@@ -12,7 +12,8 @@ from quorumkit.errors import UsageError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.migration.agreement import Agreement
 from quorumkit.migration.contracts import Contract, contracts_in, origin_of, read_private_export
-from quorumkit.migration.findings import block_number_findings, find_changes
+from quorumkit.migration.findings import block_number_findings, find_changes, regulator_findings
+from quorumkit.migration.history import add_history
 from quorumkit.migration.importer import Importer
 from quorumkit.migration.plan import check_choices
 from quorumkit.migration.report import ContractResult, Report
@@ -39,6 +40,8 @@ class MemberOptions:
     dry_run: bool = False
     timeout: float = 0.0
     """Seconds to wait for the other members."""
+    history: Sequence[Path] = ()
+    """The member's own files of `quorumkit export history`."""
 
 
 def import_member(export: Path, network: OpenNetwork, options: MemberOptions, progress: Progress) -> Report:
@@ -71,6 +74,9 @@ def import_member(export: Path, network: OpenNetwork, options: MemberOptions, pr
             report.findings = time_findings(wanted, options.times)
 
         async def run() -> None:
+            if options.history and not options.dry_run:
+                await add_history(network, [node.name], options.history, progress, trusted=True)
+                report.history = True
             # Only the socket stages contracts, and the handle would reach a container by HTTP.
             async with await IpcRpc.connect(own / spec.engine_profile.ipc, where=name) as rpc:
                 importer = Importer(Connections({node.name: rpc}, nodes=network), node.name)
@@ -83,6 +89,9 @@ def import_member(export: Path, network: OpenNetwork, options: MemberOptions, pr
             if each.address in contracts and each.status != "left"
         }
         first_block = read_genesis(own).first_block
+        always = [network.label(each) for each in network.always_for]
+        covered = [key, *(each for each, label in report.names.items() if label in always)]
+        report.findings += regulator_findings(name, origin, covered, report.names)
         report.findings += find_changes((), moving)
         report.findings += block_number_findings(moving.values(), old_block=header.block, first_block=first_block)
     return report
@@ -98,6 +107,8 @@ async def _agree(
     label = node.clients.nodes.label
     for address, others in options.parties.items():
         keys = {node.key, *(_key_of(label(text.strip()), members) for text in others)}
+        if needed := {*wanted[address].mandatory} & members.keys() - keys:
+            raise UsageError(f"--parties: {members[min(needed)]} is a mandatory recipient of {address}")
         wanted[address] = replace(wanted[address], parties=tuple(sorted(keys)), extended_to=())
     if foreign := [each.address for each in wanted.values() if each.parties and node.key not in each.parties]:
         raise UsageError(

@@ -17,10 +17,11 @@ from pathlib import Path
 
 from quorumkit.engines.transaction_managers import TM_SOCKET
 from quorumkit.errors import CorruptFileError, NodeError, UsageError
-from quorumkit.migration import old_node
-from quorumkit.migration.contracts import Contract, Origin, contracts_in, each_contract
+from quorumkit.migration import network_history, old_node
+from quorumkit.migration.contracts import Contract, Origin, contracts_in, each_contract, origin_of
 from quorumkit.migration.export import StorageRoots, export_private
-from quorumkit.migration.findings import block_number_findings, find_changes, preimage_findings
+from quorumkit.migration.findings import block_number_findings, find_changes, preimage_findings, regulator_findings
+from quorumkit.migration.history import RECORD
 from quorumkit.migration.importer import Importer, batches
 from quorumkit.migration.new_network import (
     check_first_block,
@@ -30,6 +31,7 @@ from quorumkit.migration.new_network import (
     filler_cost,
     new_spec,
 )
+from quorumkit.migration.old_manager import OldManager
 from quorumkit.migration.plan import Plan, plan_contracts
 from quorumkit.migration.report import Finding, Report
 from quorumkit.migration.times import TimeChoices, convert_file, time_findings
@@ -44,7 +46,6 @@ from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import PARTIAL, mark_in_use, private_directory, read_json, remove_tree, to_json, write_atomic
 from quorumkit.util.reporting import Progress
 
-_RECORD = "migration.json"
 _EXPORTS = "migration"
 
 
@@ -64,6 +65,8 @@ class Options:
     first_block: int | None = None
     """Number of the new chain's first block, if it is not to follow the old chain's."""
     times: TimeChoices = field(default_factory=TimeChoices)
+    history: bool = True
+    """Whether the old blocks, receipts and logs move too."""
 
 
 @dataclass(frozen=True)
@@ -77,9 +80,10 @@ class _Record:
     """Whether a run with these choices has reached its end."""
     times: TimeChoices | None = None
     """None in the records of earlier releases, which moved all times as they were."""
+    has_history: bool = False
 
     def write(self, new: NetworkDirectory) -> None:
-        write_atomic(new.state / _RECORD, to_json(asdict(self)))
+        write_atomic(new.state / RECORD, to_json(asdict(self)))
 
 
 @dataclass
@@ -101,6 +105,14 @@ class _MissingPreimages:
             self.header = error.header
             self.findings += preimage_findings(error, private=private)
             self.problems.append(f"{error.message}; {error.hint}")
+
+
+def prepare_migration(old: OpenNetwork, new: NetworkDirectory, node: str | None, progress: Progress) -> int:
+    """Exports the history while the old network works, and returns its last block. Raises like `migrate_network`."""
+    _check_old(old, new)
+    _earlier_run(new, None)
+    with _export_directory(new, dry_run=False):
+        return asyncio.run(network_history.export_all(old, new, old.node(node).name if node else None, progress))
 
 
 def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, progress: Progress) -> Report:
@@ -126,7 +138,7 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
         header = missing.header or read_header(public)
         if earlier and earlier.header != header:
             raise UsageError(f"{new.path} was migrated from another network", hint="name a new directory")
-        exports = asyncio.run(_export_private(old, header, folder, missing, progress))
+        exports = asyncio.run(_export_private(old, new, header, folder, missing, progress))
         report = Report(header.block, header.block_hash, options.dry_run, header.state_root)
         if missing.problems:  # without all of the state, the parties and versions of contracts would be a guess
             return replace(report, findings=missing.findings, problems=missing.problems)
@@ -139,7 +151,9 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
 
         progress("checking the contracts")
         first_block = options.first_block or header.block + 1
-        spec = new.read_spec() if earlier else new_spec(old.spec, new, exported, first_block)
+        spec = (
+            new.read_spec() if earlier else new_spec(old.spec, new, exported, first_block, _regulators(exports, keys))
+        )
         if options.first_block not in (None, spec.genesis.first_block):
             raise UsageError(f"{new.path} begins with block {spec.genesis.first_block}", hint=_start_over(new))
         witness = old.node(exported.node)
@@ -148,21 +162,22 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
         report.filler_bytes, report.filler_seconds = filler_cost(report.first_block)
         report.findings = _findings(
             public, plan, header.block, report.first_block, times if origin.nanoseconds else None
-        )
+        ) + _lost_regulators(exports, keys, spec)
         asyncio.run(_check_later_transactions(old, witness, report, options))
-        complete = _Record(header, use, sorted(leave), is_complete=True, times=times)
+        report.history = bool(earlier and earlier.has_history)
+        complete = _Record(header, use, sorted(leave), is_complete=True, times=times, has_history=report.history)
         report.already_moved = earlier == complete
         if report.already_moved:
             report.mark_moved()
         if options.dry_run or not report.ok:
             return report
 
+        with_history = options.history and not report.history and report.first_block == header.block + 1 > 1
+        if with_history:
+            asyncio.run(network_history.export_all(old, new, exported.node, progress))
         progress("checking the new network" if earlier else "creating the new network")
         replace(complete, is_complete=report.already_moved).write(new)
-        network = _start(old, new, spec, public, progress)
-        if plan.moving:
-            report.already_moved &= asyncio.run(_import(network, plan.moving.values(), progress)) == 0
-        complete.write(new)
+        _finish(_start(old, new, spec, public, progress), plan, report, complete, progress, with_history=with_history)
     report.mark_moved()
     asyncio.run(_check_later_transactions(old, witness, report, options))
     return report
@@ -182,6 +197,23 @@ def _findings(public: Path, plan: Plan, old_block: int, first_block: int, times:
     ]
 
 
+def _regulators(exports: Mapping[str, Path], keys: Mapping[str, str]) -> list[str]:
+    """Returns the nodes that all other nodes' managers added to every transaction. `always_for` applies to all nodes,
+    so it must not name a node from which some kept their transactions."""
+    added = {name: origin_of(path).always_sent_to for name, path in exports.items()}
+    return [
+        name for name, key in keys.items() if {key in each for other, each in added.items() if other != name} == {True}
+    ]
+
+
+def _lost_regulators(exports: Mapping[str, Path], keys: Mapping[str, str], spec: NetworkSpec) -> list[Finding]:
+    always = spec.transaction_manager.always_for if spec.transaction_manager else ()
+    names, findings = {key: name for name, key in keys.items()}, []
+    for name, path in exports.items():
+        findings += regulator_findings(name, origin_of(path), [keys.get(each, "") for each in (name, *always)], names)
+    return findings
+
+
 def _start(old: OpenNetwork, new: NetworkDirectory, spec: NetworkSpec, public: Path, progress: Progress) -> OpenNetwork:
     """Creates what the new network lacks, starts it, and checks its public state."""
     write_spec(new, spec)
@@ -194,6 +226,19 @@ def _start(old: OpenNetwork, new: NetworkDirectory, spec: NetworkSpec, public: P
     progress("comparing the state root")
     asyncio.run(check_first_block(network, public))
     return network
+
+
+def _finish(
+    network: OpenNetwork, plan: Plan, report: Report, complete: _Record, progress: Progress, *, with_history: bool
+) -> None:
+    """Gives the running nodes their private contracts and their history, and records that."""
+    if plan.moving:
+        report.already_moved &= asyncio.run(_import(network, plan.moving.values(), progress)) == 0
+    if with_history:
+        asyncio.run(network_history.add_all(network, progress))
+        report.history, report.already_moved = True, False
+    replace(complete, has_history=report.history).write(network.directory)
+    network_history.discard(network.directory)
 
 
 def _start_over(new: NetworkDirectory) -> str:
@@ -241,7 +286,7 @@ def _check_old(old: OpenNetwork, new: NetworkDirectory) -> None:
 
 def _earlier_run(new: NetworkDirectory, height: int | None) -> _Record | None:
     """Returns the record of the run that created the new network; None if there is no network yet."""
-    record = new.state / _RECORD
+    record = new.state / RECORD
     if not new.exists():
         if new.path.is_file() or any(each != new.state and each.suffix != PARTIAL for each in new.path.glob("*")):
             raise UsageError(f"{new.path} exists and is not an empty directory", hint="name a new directory")
@@ -259,7 +304,14 @@ def _earlier_run(new: NetworkDirectory, height: int | None) -> _Record | None:
             f"{new.path} has the state after block {header.block}, not {height}",
             hint=_start_over(new),
         )
-    return _Record(header, use, leave, is_complete=fields.get("is_complete") is True, times=times)
+    return _Record(
+        header,
+        use,
+        leave,
+        is_complete=fields.get("is_complete") is True,
+        times=times,
+        has_history=fields.get("has_history") is True,
+    )
 
 
 def _with_earlier_choices(
@@ -305,7 +357,12 @@ def _connect(old: OpenNetwork, node: Node) -> contextlib.AbstractAsyncContextMan
 
 
 async def _export_private(
-    old: OpenNetwork, header: StateHeader, folder: Path, missing: _MissingPreimages, progress: Progress
+    old: OpenNetwork,
+    new: NetworkDirectory,
+    header: StateHeader,
+    folder: Path,
+    missing: _MissingPreimages,
+    progress: Progress,
 ) -> dict[str, Path]:
     """Exports each node's private contracts. All nodes must run, as any of them may be a party."""
     if old.spec.transaction_manager is None:
@@ -323,9 +380,17 @@ async def _export_private(
             if (await connection.header(header.block)).block_hash != header.block_hash:
                 raise NodeError(f"{node.name} has another block {header.block} than the others", hint="quorumkit check")
             with missing.note(private=True):
-                manager = old.directory.node(node.name) / TM_SOCKET
+                manager = OldManager(old.directory.node(node.name) / TM_SOCKET)
+                history = network_history.private_history(new, node.name)
                 await export_private(
-                    connection, path, header.block, progress, manager=manager, children=False, roots=roots
+                    connection,
+                    path,
+                    header.block,
+                    progress,
+                    manager=manager,
+                    history=history,
+                    children=False,
+                    roots=roots,
                 )
                 exports[node.name] = path
     return exports

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import heapq
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
-from quorumkit.errors import GenesisMismatchError
+from quorumkit.errors import GenesisMismatchError, RpcError
 from quorumkit.ethereum.hashing import TrieRoot, encode_account, keccak256_hex
-from quorumkit.ethereum.rpc import expecting
+from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.genesis_state import accounts_in, rows_in
 from quorumkit.model.node_keys import (
@@ -74,7 +75,9 @@ def _read_alloc(state: Path) -> dict[str, dict[str, Any]]:
     return alloc
 
 
-def new_spec(old: NetworkSpec, directory: NetworkDirectory, public: Exported, first_block: int) -> NetworkSpec:
+def new_spec(
+    old: NetworkSpec, directory: NetworkDirectory, public: Exported, first_block: int, always_for: Sequence[str]
+) -> NetworkSpec:
     """Returns the spec of the new network. No account gets ether that it did not have.
 
     Raises:
@@ -95,11 +98,12 @@ def new_spec(old: NetworkSpec, directory: NetworkDirectory, public: Exported, fi
                 "removed": old.nodes.removed,
             },
             "consensus": {"kind": "bft"},
-            "transaction_manager": old.transaction_manager is not None,
+            "transaction_manager": {"always_for": always_for} if old.transaction_manager else False,
             "rpc": {"developer": old.serves_developer},
             "genesis": {
                 "node_balance": 0,
                 "first_block": first_block,
+                "previous_hash": public.block_hash if first_block == public.block + 1 > 1 else None,
                 "accounts": developers.model_dump() if developers else None,
                 "alloc": dict.fromkeys(sorted(emptied), 0) | (_read_alloc(state) if is_small else {}),
                 "state_sha256": None if is_small else sha256_of(state),
@@ -150,6 +154,8 @@ async def check_first_block(network: OpenNetwork, state: Path) -> None:
     name, rpc = await any_client(network)
     async with rpc:
         block = await rpc.call("eth_getBlockByNumber", "0x0", False)
+        if network.spec.genesis.first_block > 1 and await _has_history(rpc):
+            return  # it shows the old block 0, and an earlier run has made this check
     with expecting(name):
         actual = block["stateRoot"]
     if actual != (expected := _expected_root(network, state)):
@@ -157,6 +163,12 @@ async def check_first_block(network: OpenNetwork, state: Path) -> None:
             f"{name}: block 0 has the state root {actual}, and the old accounts give {expected}",
             hint=f"start again: quorumkit destroy{network.directory.as_argument}",
         )
+
+
+async def _has_history(rpc: Rpc) -> bool:
+    with contextlib.suppress(RpcError):  # an earlier release
+        return bool((await rpc.call("quorumkit_history"))["public"])
+    return False
 
 
 def _expected_root(network: OpenNetwork, state: Path) -> str:

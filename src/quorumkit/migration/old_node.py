@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from quorumkit.errors import NodeError, RpcError, UsageError
+from quorumkit.errors import NodeError, RpcError, UsageError, is_unknown_method
 from quorumkit.ethereum.hashing import EMPTY_ROOT, keccak256
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, Rpc, expecting, parse_answer, quantity, result_of
 from quorumkit.operations.exports.state import StateHeader
@@ -27,6 +27,7 @@ _PAGE_SIZE = 256  # accounts
 _CHUNK_SIZE = 2**18  # bytes
 _LATEST_SECOND = 10**12  # a later time of a block is in nanoseconds
 _ACCOUNT = re.compile(rb'"(0x[0-9a-fA-F]{40})":\{')
+_NO_METADATA = re.compile("no account extra data|no privacy metadata|not a private contract|non-private")
 _OVERLAP = 64  # bytes; more than a match of _ACCOUNT
 
 
@@ -88,6 +89,16 @@ class OldNode:
             if (code := await self.rpc.call("eth_getCode", address, hex(height))) != "0x":
                 codes[address] = shared.setdefault(code, bytes.fromhex(code[2:]))
         return codes
+
+    async def mandatory_recipients(self, contract: str) -> list[str]:
+        """Returns the keys that every transaction to a private contract must include (privacy flag 2)."""
+        try:
+            metadata = await self.rpc.call("eth_getContractPrivacyMetadata", contract)
+        except RpcError as error:
+            if is_unknown_method(error) or _NO_METADATA.search(error.message):
+                return []
+            raise
+        return sorted((metadata or {}).get("mandatoryFor") or ())
 
     async def blocks(self, first: int, last: int, *, full: bool) -> AsyncIterator[Mapping[str, Any]]:
         """Yields blocks in order, with whole transactions if `full`."""

@@ -6,29 +6,29 @@ that its own transactions created, and the other parties learn them from its pro
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import time
+from collections import deque
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
 
-from quorumkit.errors import RpcError
+from quorumkit.errors import NodeError, RpcError, UsageError
+from quorumkit.ethereum.accounts import contract_address
 from quorumkit.ethereum.hashing import keccak256_hex
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.migration.bytecode import CALL, CALLCODE, CREATE, CREATE2, DELEGATECALL, analyse
+from quorumkit.migration.history import list_private
+from quorumkit.migration.old_manager import RIGHT_PORT, OldManager, key_in
 from quorumkit.migration.old_node import OldNode
-from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
-from quorumkit.util.addresses import shown_urls
 from quorumkit.util.reporting import Progress
-from quorumkit.util.unix_sockets import CALL_TIMEOUT, unix_http_get
 
 MAX_TRACING = 600.0
 """Seconds to search for the transactions that created the children of factories. A pruned node has to run its blocks
 again for each transaction. The remaining children need `--parties`."""
 
+_RECENT = 10_000  # transactions among which the node's own last one is searched
 _PRIVATE_V = ("0x25", "0x26")
 _MARKER = "0x" + "7a".rjust(40, "0")
 _CAN_CREATE = {CREATE, CREATE2, CALL, CALLCODE, DELEGATECALL}
@@ -37,72 +37,143 @@ _EXTENSION_PROPOSED = keccak256_hex(b"NewContractExtensionContractCreated(addres
 _STATE_SHARED = keccak256_hex(b"StateShared(address,string,string)")
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class _Private:
-    """A private transaction that the node was a party of."""
+    """A private transaction."""
 
     hash: str
     """Hash of the transaction in the block, which is the privacy marker if there is one."""
     to: str | None
-    receipt: Mapping[str, Any]
-    keys: list[str]
-    """Keys of the sender and the recipients; empty if another node sent it."""
+    payload: str
 
 
-async def find_parties(
-    node: OldNode, manager: str | Path, height: int, codes: Mapping[str, bytes], progress: Progress, *, children: bool
-) -> dict[str, dict[str, list[str]]]:
-    """Returns further fields for the contracts' lines in an export, by address: `parties` if this node created the
-    contract, and `extended_to` if it has extended another node's. `codes` has the node's contracts by address. With
-    `children`, also searches for the contracts that contracts created.
+@dataclass
+class PartySearch:
+    """Searches a node's blocks up to `height`.
 
-    Raises:
-        RpcError: the node or its transaction manager does not answer.
+    Methods raise RpcError if the node or its manager does not answer, or is the wrong one, and NodeError if the node
+    has forgotten transactions that the search needs.
     """
-    parties: dict[str, set[str]] = {}
-    unexplained, sent = {*codes}, []
-    proposed: dict[str, str] = {}
-    extended: list[tuple[str, str]] = []
-    async for transaction in _private_transactions(node, manager, height, progress):
-        with expecting(f"{node.name}: the receipt of {transaction.hash}"):
-            if transaction.to is None:
-                unexplained.discard(created := str(transaction.receipt["contractAddress"]).lower())
-                parties[created] = {*transaction.keys}
-            for log in transaction.receipt.get("logs") or ():
-                data = bytes.fromhex(log["data"][2:])
-                if log["topics"] == [_EXTENSION_PROPOSED] and transaction.keys:
-                    proposed[log["address"]] = _key(_text(data))
-                elif log["topics"] == [_STATE_SHARED] and log["address"] in proposed:
-                    extended.append((f"0x{data[12:32].hex()}", proposed[log["address"]]))
-        code = codes.get(transaction.to or "")
-        if transaction.keys and (code is None or analyse(code).opcodes & _CAN_CREATE):
-            sent.append((transaction.hash, transaction.keys, _mentions(transaction.receipt, unexplained)))
-    if children:
-        sent.sort(key=lambda each: not each[2])  # a creation usually logs the child, so try those first
-        parties |= await _children(node, [each[:2] for each in sent], unexplained, height, progress)
-    fields = {address: {"parties": keys} for address, keys in parties.items() if keys}
-    for contract, key in extended:  # any party can extend a contract, and its creator need not learn of that
-        for keys in fields.setdefault(contract, {"extended_to": set()}).values():
-            keys.add(key)
-    return {address: {name: sorted(keys) for name, keys in each.items()} for address, each in fields.items()}
 
+    node: OldNode
+    manager: OldManager
+    height: int
+    progress: Progress
+    history: Path | None = None
+    """The node's private history, which spares reading its blocks again."""
+    _seen: deque[str] = field(default_factory=lambda: deque(maxlen=_RECENT))
+    """The hashes of the last payloads."""
 
-async def _private_transactions(
-    node: OldNode, manager: str | Path, height: int, progress: Progress
-) -> AsyncIterator[_Private]:
-    """Yields the deployments that the node can see, and all private transactions that it sent."""
-    async for block in node.blocks(1, height, full=True):
-        progress(f"reading the blocks of {node.name}", int(block["number"], 16), height)
-        for outer in block["transactions"]:
-            transaction, receipts = outer, "eth_getTransactionReceipt"
-            if outer["to"] == _MARKER:
-                transaction = await node.rpc.call("eth_getPrivateTransactionByHash", outer["hash"])
-                receipts = "eth_getPrivateTransactionReceipt"
-            if transaction is None or transaction["v"] not in _PRIVATE_V:
-                continue
-            keys = await _participants(manager, bytes.fromhex(transaction["input"][2:]))
-            if (keys or transaction["to"] is None) and (receipt := await node.rpc.call(receipts, outer["hash"])):
-                yield _Private(outer["hash"], transaction["to"] and transaction["to"].lower(), receipt, keys)
+    async def find(self, codes: Mapping[str, bytes], *, children: bool) -> dict[str, dict[str, list[str]]]:
+        """Returns further fields for the contracts' lines in an export, by address: `parties` if this node created the
+        contract, and `extended_to` if it has extended another node's. `codes` has the node's contracts by address.
+        With `children`, also searches for the contracts that contracts created."""
+        parties: dict[str, set[str]] = {}
+        unexplained, calls = {*codes}, []
+        proposed: dict[str, str] = {}
+        extended: list[tuple[str, str]] = []
+        async for transaction, receipt in self._transactions():
+            self._seen.append(transaction.payload)
+            with expecting(f"{self.node.name}: the receipt of {transaction.hash}"):
+                if transaction.to is None:
+                    unexplained.discard(created := str(receipt["contractAddress"]).lower())
+                    parties[created] = {*await self._keys(transaction.payload)}
+                for log in receipt.get("logs") or ():
+                    data = bytes.fromhex(log["data"][2:])
+                    if log["topics"] == [_EXTENSION_PROPOSED] and await self._keys(transaction.payload):
+                        proposed[log["address"]] = key_in(_text(data))
+                    elif log["topics"] == [_STATE_SHARED] and log["address"] in proposed:
+                        extended.append((f"0x{data[12:32].hex()}", proposed[log["address"]]))
+            code = codes.get(transaction.to or "")
+            if children and (code is None or analyse(code).opcodes & _CAN_CREATE):
+                calls.append((transaction, _mentions(receipt, unexplained)))
+        calls.sort(key=lambda each: not each[1])  # a creation usually logs the child, so try those first
+        parties |= await self._children([each[0] for each in calls], unexplained)
+        fields = {address: {"parties": keys} for address, keys in parties.items() if keys}
+        for contract, key in extended:  # any party can extend a contract, and its creator need not learn of that
+            for keys in fields.setdefault(contract, {"extended_to": set()}).values():
+                keys.add(key)
+        return {address: {name: sorted(keys) for name, keys in each.items()} for address, each in fields.items()}
+
+    async def last_recipients(self) -> list[str]:
+        """Returns the participants of the node's own last transaction, after `find`."""
+        for payload in reversed(self._seen):
+            if keys := await self._keys(payload):
+                return keys
+        return []
+
+    async def _keys(self, payload: str) -> list[str]:
+        """Returns the keys of a payload's sender and recipients; empty if this node did not send it."""
+        keys = await self.manager.participants(bytes.fromhex(payload[2:]))
+        if keys is None and await self.node.rpc.call("eth_getQuorumPayload", payload) != "0x":
+            raise RpcError(f"{self.manager} does not know a payload that {self.node.name} has", hint=RIGHT_PORT)
+        return keys or []
+
+    async def _transactions(self) -> AsyncIterator[tuple[_Private, Mapping[str, Any]]]:
+        """Yields at least the node's own private transactions, and the deployments that it got, with receipts."""
+        first = 1
+        if self.history:
+            async for line in list_private(self.history, self.progress):
+                if last := line.get("result"):
+                    first = last["block"] + 1
+                    if (await self.node.header(last["block"])).block_hash != last["block_hash"]:
+                        raise UsageError(f"{self.history} is of another chain than {self.node.name}")
+                    continue
+                outer, fields, receipt = line["own"]
+                if (number := int(receipt["blockNumber"], 16)) <= self.height:
+                    self.progress(f"reading {self.history.name}", number, self.height)
+                    yield _Private(outer, fields["to"], fields["input"]), receipt
+        async for block in self.node.blocks(first, self.height, full=True):
+            self.progress(f"reading the blocks of {self.node.name}", int(block["number"], 16), self.height)
+            for outer in block["transactions"]:
+                if found := await self._read(outer):
+                    yield found
+
+    async def _read(self, outer: Mapping[str, Any]) -> tuple[_Private, Mapping[str, Any]] | None:
+        rpc, fields, receipts = self.node.rpc, outer, "eth_getTransactionReceipt"
+        if outer["to"] == _MARKER:
+            fields = await rpc.call("eth_getPrivateTransactionByHash", outer["hash"])
+            receipts = "eth_getPrivateTransactionReceipt"
+            if not fields and await self._keys(outer["input"]):
+                await self._require_index(outer["hash"])
+        if not fields or fields["v"] not in _PRIVATE_V or (fields["to"] and not await self._keys(fields["input"])):
+            return None
+        receipt = await rpc.call(receipts, outer["hash"])
+        if receipt is None:  # GoQuorum forgets hashes after 2,350,000 blocks, but keeps the logs
+            try:
+                logs = await rpc.call("eth_getLogs", {"blockHash": outer["blockHash"]})
+            except RpcError:  # it fails for a block that also has a privacy marker of other parties
+                await self._require_index(outer["hash"])
+                raise
+            receipt = {
+                "contractAddress": contract_address(fields["from"], int(fields["nonce"], 16)),
+                "logs": [log for log in logs if log["transactionHash"] == outer["hash"]],
+            }
+        return _Private(outer["hash"], fields["to"] and fields["to"].lower(), fields["input"]), receipt
+
+    async def _require_index(self, transaction: str) -> None:
+        if await self.node.rpc.call("eth_getTransactionReceipt", transaction) is None:
+            raise NodeError(
+                f"{self.node.name} no longer finds {transaction} by its hash, which may have created a contract",
+                hint="start it with --txlookuplimit 0 while the chain still makes blocks, as only a new block starts "
+                "the repair; or export without --tm, and name the parties with `quorumkit migrate --parties`",
+            )
+
+    async def _children(self, calls: list[_Private], unexplained: set[str]) -> dict[str, set[str]]:
+        """Traces the node's transactions until each unexplained contract has the parties of the one that created it."""
+        found: dict[str, set[str]] = {}
+        deadline = time.monotonic() + MAX_TRACING
+        options = {"tracer": "callTracer", "reexec": self.height, "timeout": "60s"}
+        for done, call in enumerate(calls):
+            if len(found) == len(unexplained) or (left := deadline - time.monotonic()) <= 0:
+                break
+            self.progress("searching for the children of factories", done, len(calls))
+            if keys := await self._keys(call.payload):
+                await self._require_index(call.hash)
+                with contextlib.suppress(RpcError):  # its children then have no known parties
+                    trace = await self.node.rpc.call("debug_traceTransaction", call.hash, options, timeout=left)
+                    found |= {address: {*keys} for address in _created(trace) if address in unexplained}
+        return found
 
 
 def _mentions(receipt: Mapping[str, Any], addresses: Collection[str]) -> bool:
@@ -112,23 +183,6 @@ def _mentions(receipt: Mapping[str, Any], addresses: Collection[str]) -> bool:
         if any(f"0x{word[-40:].lower()}" in addresses for word in (log["address"], *log["topics"], *words)):
             return True
     return False
-
-
-async def _children(
-    node: OldNode, sent: list[tuple[str, list[str]]], unexplained: set[str], height: int, progress: Progress
-) -> dict[str, set[str]]:
-    """Traces the node's transactions until each unexplained contract has the parties of the one that created it."""
-    found: dict[str, set[str]] = {}
-    deadline = time.monotonic() + MAX_TRACING
-    options = {"tracer": "callTracer", "reexec": height, "timeout": "60s"}
-    for done, (transaction, keys) in enumerate(sent):
-        if len(found) == len(unexplained) or (left := deadline - time.monotonic()) <= 0:
-            break
-        progress("searching for the children of factories", done, len(sent))
-        with contextlib.suppress(RpcError):  # its children then have no known parties
-            trace = await node.rpc.call("debug_traceTransaction", transaction, options, timeout=left)
-            found |= {address: {*keys} for address in _created(trace) if address in unexplained}
-    return found
 
 
 def _created(frame: Mapping[str, Any]) -> Iterator[str]:
@@ -143,57 +197,3 @@ def _text(data: bytes) -> str:
     """Decodes the string that is the second value in an event's data."""
     start = int.from_bytes(data[32:64]) + 32
     return data[start : start + int.from_bytes(data[start - 32 : start])].decode()
-
-
-def _key(text: str) -> str:
-    return format_public_key(parse_public_key(text))
-
-
-async def _participants(manager: str | Path, payload_hash: bytes) -> list[str]:
-    """Returns the keys of a payload's sender and recipients; empty if this manager did not send the payload."""
-    path = "/transaction/" + quote(base64.b64encode(payload_hash), safe="")
-    status, body = await _get(manager, f"{path}/isSender")
-    if status == 404 or (status, body.strip()) == (200, b"false"):
-        return []
-    if status == 200:
-        status, body = await _get(manager, f"{path}/participants")
-    with contextlib.suppress(TmKeyError, UnicodeDecodeError):
-        if status == 200:
-            return sorted({_key(key) for key in body.decode().split(",")})
-    raise RpcError(
-        f"{_shown(manager)}: the transaction manager did not name the parties of a payload (HTTP status {status})"
-    )
-
-
-async def check_manager(manager: str | Path) -> None:
-    """Checks that a transaction manager answers there, as any other server would seem to know no payload.
-
-    Raises:
-        RpcError: something else answers, or nothing.
-    """
-    status, _ = await _get(manager, "/upcheck")
-    if status != 200:
-        raise RpcError(
-            f"{_shown(manager)}: no transaction manager answers there (HTTP status {status})",
-            hint="give the socket or URL at which GoQuorum reaches it: Tessera's Q2T server",
-        )
-
-
-async def _get(manager: str | Path, path: str) -> tuple[int, bytes]:
-    if isinstance(manager, Path):
-        return await unix_http_get(manager, path)
-    import aiohttp
-    from yarl import URL
-
-    try:
-        async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=CALL_TIMEOUT)) as session,
-            session.get(URL(manager.rstrip("/") + path, encoded=True), allow_redirects=False) as response,
-        ):
-            return response.status, await response.read()
-    except (aiohttp.ClientError, TimeoutError, ValueError) as error:
-        raise RpcError(f"{_shown(manager)}: not reachable ({type(error).__name__})") from None
-
-
-def _shown(manager: str | Path) -> str:
-    return str(manager) if isinstance(manager, Path) else shown_urls([manager])[manager]

@@ -29,9 +29,19 @@ class Finding:
     """A contract that behaves differently in the new network, or cannot move."""
 
     address: str
-    """With the kind `preimage`, it may be the hash of the address, or empty if that is unknown too."""
+    """With the kind `preimage`, it may be the hash of the address, or empty if that is unknown too. Empty
+    with `always_send_to`."""
     kind: Literal[
-        "size", "selfdestruct", "other_parties", "permissions", "former_party", "preimage", "block_number", "time"
+        "size",
+        "selfdestruct",
+        "other_parties",
+        "permissions",
+        "former_party",
+        "preimage",
+        "block_number",
+        "time",
+        "chain_id",
+        "always_send_to",
     ]
     message: str
     slots: tuple[str, ...] = ()
@@ -59,6 +69,8 @@ class Report:
     """Estimated disk space of the filler blocks before it, on each node."""
     filler_seconds: int = 0
     """Estimated time in which a node writes them."""
+    history: bool = False
+    """Whether this command has given the new nodes the old blocks, receipts and logs."""
     names: dict[str, str] = field(default_factory=dict)
     """Names of the members by key, if the parties of the contracts are keys."""
     contracts: list[ContractResult] = field(default_factory=list)

@@ -172,6 +172,8 @@ def _variations(spec: NetworkSpec) -> Iterator[tuple[str, Any, NetworkSpec]]:
                 others = [{}, dict.fromkeys(spec.engine_profile.timed_forks, 1)]
             elif field == "state_sha256":
                 others = ["0" * 64, "1" * 64]
+            elif field == "previous_hash":
+                others = [None, "0x" + "1" * 64]
             yield from _varied(spec, ("genesis", field), others)
     yield from _varied(spec, ("consensus", "kind"), _other_values(spec.consensus, "kind", spec.consensus.kind))
     yield from _varied(spec, ("engine", "kind"), [kind for kind in kinds() if kind != spec.engine.kind])

@@ -25,6 +25,8 @@ DIGEST_FIELD = "stateSha256"
 
 FIRST_BLOCK_FIELD = "firstBlock"
 """The field of `genesis.json` with `genesis.first_block`, if that is not 1. Clients ignore it."""
+PREVIOUS_HASH_FIELD = "previousHash"
+"""The same for `genesis.previous_hash`."""
 
 _MAX_HEADER = 4096
 

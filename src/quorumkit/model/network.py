@@ -12,7 +12,7 @@ from pydantic import Field
 from quorumkit.errors import SpecError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.engine import GenesisContent, named_ports
-from quorumkit.model.genesis_state import DIGEST_FIELD, FIRST_BLOCK_FIELD
+from quorumkit.model.genesis_state import DIGEST_FIELD, FIRST_BLOCK_FIELD, PREVIOUS_HASH_FIELD
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.addresses import Endpoint, Enode, Port
@@ -209,4 +209,6 @@ def plan(
         genesis[DIGEST_FIELD] = spec.genesis.state_sha256
     if spec.genesis.first_block > 1:
         genesis[FIRST_BLOCK_FIELD] = spec.genesis.first_block
+    if spec.genesis.previous_hash:
+        genesis[PREVIOUS_HASH_FIELD] = spec.genesis.previous_hash
     return Network(spec, nodes, genesis, tuple(validators))

@@ -97,6 +97,7 @@ class ServerRecord(_WithoutDefaults):
 
     path_prefixes: tuple[str, ...] = ()
     max_logs: int = MAX_LOGS
+    missing_history: str | None = None
 
 
 class AccessRecord(StrictModel):

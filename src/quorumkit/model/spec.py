@@ -526,7 +526,7 @@ def _genesis_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
     if maximum is not None and validators > maximum:
         kind = spec.consensus.kind
         return f"nodes.validators: {kind} supports at most {maximum}, not {validators}; make the other nodes observers"
-    for field in ("base_fee", "gas_price", "fork", "fork_times", "state_sha256", "first_block"):
+    for field in ("base_fee", "gas_price", "fork", "fork_times", "state_sha256", "first_block", "previous_hash"):
         is_set = genesis.first_block > 1 if field == "first_block" else getattr(genesis, field)
         if is_set and field not in profile.genesis_fields:
             others = _and(

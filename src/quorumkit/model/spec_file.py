@@ -198,6 +198,8 @@ def spec_to_yaml(spec: NetworkSpec) -> bytes:
     for field in ("accounts", "alloc", "base_fee", "gas_price", "fork", "fork_times", "state_sha256", "predeploys"):
         if not values["genesis"][field]:
             del values["genesis"][field]
+    if spec.genesis.previous_hash is None:
+        del values["genesis"]["previous_hash"]
     if spec.genesis.first_block == 1:
         del values["genesis"]["first_block"]
     if is_large(alloc := values["genesis"].get("alloc", {})):

@@ -140,6 +140,9 @@ class RpcSpec(StrictModel):
     max_logs: Annotated[int, BeforeValidator(parse_integer)] = Field(default=MAX_LOGS, ge=1, le=10**9)
     """The number of logs that `eth_getLogs` returns for a range of blocks, and their size at 2 KiB each. A query for
     more gets an error that suggests a smaller range; a query for one block is always answered. Only with geth."""
+    missing_history: Literal["refuse", "empty"] | None = None
+    """The answer for blocks from before a migration, on a node without their history: the error 4444, or empty blocks
+    and no logs, from which indexers get wrong results. Default: `refuse` with `genesis.previous_hash`, else `empty`."""
     developer: bool = False
     """Whether developer tools on this machine work without further settings: WebSocket is served, and web pages that
     this machine serves may call JSON-RPC. Only with runtime `process` and generated keys, where new networks have it by
@@ -191,7 +194,7 @@ def arguments_problem(engine: EngineSpec, profile: EngineProfile) -> str | None:
 def access_problem(rpc: RpcSpec, profile: EngineProfile) -> str | None:
     """The first error in the settings of the JSON-RPC server; None if there is none."""
     if profile.ipc == profile.client_ipc:  # the client serves JSON-RPC itself
-        for field in ("api_keys", "tls", "path_prefixes", "max_logs"):
+        for field in ("api_keys", "tls", "path_prefixes", "max_logs", "missing_history"):
             if getattr(rpc, field) != RpcSpec.model_fields[field].default:
                 return f"rpc.{field}: not with {profile.kind}; use engine.kind geth"
     if rpc.jwt and not rpc.api_keys:
@@ -512,6 +515,14 @@ MAX_FIRST_BLOCK = 1_000_000_000
 """The filler blocks before this number take about 300 GB."""
 
 
+def _block_hash(value: object) -> str:
+    """Also takes a number, as YAML reads a hash without quotes as one."""
+    text = f"{value:#066x}" if isinstance(value, int) and value >= 2**128 else str(value).strip().lower()
+    if not re.fullmatch(r"0x[0-9a-f]{64}", text):
+        raise ValueError("must be 0x and 64 hexadecimal digits")
+    return text
+
+
 class GenesisSpec(Part):
     """The content of the first block, beyond what consensus needs."""
 
@@ -550,6 +561,9 @@ class GenesisSpec(Part):
     """Number of the first block that the validators make. A network that replaces another one continues its numbers, so
     that contracts do not see them run backwards. Each node writes the blocks before it as empty filler blocks, which
     take about 300 bytes each. Only with bft."""
+    previous_hash: Annotated[str, BeforeValidator(_block_hash)] | None = None
+    """Hash of the old chain's block before `first_block`. Nodes take only a history that has this block. `--alloc` and
+    `quorumkit migrate` set it. Only with bft."""
     predeploys: tuple[Annotated[str, OneOf(lambda: NAMES)], ...] = Field(default=(), strict=False)
     """Well-known contracts, at the addresses that tools expect: `multicall3`, `deterministic_deployment_proxy`,
     `safe_singleton_factory`, `erc1820_registry` (see docs/how-to/contracts-and-gas.md). `quorumkit init` and `up` add

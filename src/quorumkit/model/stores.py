@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, get_args
 
-StoreName = Literal["chain", "consensus", "payloads", "private-state", "last-vote"]
+StoreName = Literal["chain", "consensus", "payloads", "private-state", "last-vote", "history", "private-history"]
 STORE_NAMES: tuple[StoreName, ...] = get_args(StoreName)
 
 ANY_NODE = "NODE"
@@ -35,9 +35,21 @@ class DataStore:
     """File that asks the store's own process for the repair, if that can save a part of the content."""
     caution: str = ""
     """Ends the remedy, if a repair can lose something."""
+    better: str = ""
+    """Begins the remedy, if the node cannot get the content again by itself."""
 
     def remedy(self, node: str) -> str:
-        return repair_command(node, self.name) + self.caution
+        return self.better + repair_command(node, self.name) + self.caution
+
+
+def _history(name: StoreName, file: str, source: str) -> DataStore:
+    """The second path is an empty file that says that the node was given the first (rpc/internal/history/store.go)."""
+    better = f"run `quorumkit history add FILE` with {source}, or restore a backup; or, to go on without it, "
+    return DataStore(name, (Path(file), Path(f"{file}.added")), r"(?!)", better=better)
+
+
+HISTORY = _history("history", "data/public.history", "your export or any node's data/public.history")
+PRIVATE_HISTORY = _history("private-history", "data/private.history", "your private export")
 
 
 @dataclass(frozen=True)

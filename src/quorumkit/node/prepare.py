@@ -26,6 +26,7 @@ from quorumkit.model.genesis_state import (
     DIGEST_FIELD,
     FIRST_BLOCK_FIELD,
     GENESIS_MARKER,
+    PREVIOUS_HASH_FIELD,
     STATE_NAME,
     own_or_shared,
     write_whole_genesis,
@@ -280,6 +281,7 @@ class Genesis:
     """Digest of `genesis.state`, if the first block has its accounts."""
     first_block: int = 1
     """Number of the first block after the filler blocks."""
+    previous_hash: str | None = None
 
 
 def genesis_of(directory: Path) -> Path:
@@ -308,7 +310,8 @@ def read_genesis(directory: Path) -> Genesis:
         raise CorruptFileError(
             f"{path}: not a genesis", hint="remove it: the next `quorumkit up` recreates it from the spec"
         ) from None
-    return Genesis(path, hashlib.sha256(content).hexdigest(), block_hash, fields.get(DIGEST_FIELD), first_block)
+    digest = hashlib.sha256(content).hexdigest()
+    return Genesis(path, digest, block_hash, fields.get(DIGEST_FIELD), first_block, fields.get(PREVIOUS_HASH_FIELD))
 
 
 def must_create_chain(directory: Path, engine: Engine, record: NodeRecord, genesis: Genesis) -> bool:

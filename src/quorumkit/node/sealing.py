@@ -40,6 +40,7 @@ from quorumkit.model.seal import (
     using_credentials,
     write_seal,
 )
+from quorumkit.model.stores import PRIVATE_HISTORY
 from quorumkit.util.credentials import updated, without_credentials
 from quorumkit.util.files import SECRET_MODE, private_directory, remove_abandoned, sync_directory, write_atomic
 from quorumkit.util.tasks import Backoff
@@ -161,6 +162,7 @@ async def wait_for_seal(
 
 
 _STATE, _STATE_MARK = Path("data/private"), "ENCRYPTED"
+_ENCRYPTED_FILE = b"QKcrypt1"  # see rpc/internal/cryptfs
 _PAYLOADS = Path("tm/payloads.sqlite")
 _SQLITE_VERSION, _ENCRYPTED_PAYLOADS = slice(60, 64), 2
 
@@ -226,6 +228,9 @@ def stores_in_clear(directory: Path) -> Iterator[Path]:
     """Yields the stores that their programs have not encrypted yet; they do so when they start."""
     if (directory / _STATE).is_dir() and not (directory / _STATE / _STATE_MARK).exists():
         yield _STATE
+    with contextlib.suppress(FileNotFoundError), (directory / PRIVATE_HISTORY.paths[0]).open("rb") as file:
+        if file.read(len(_ENCRYPTED_FILE)) != _ENCRYPTED_FILE:
+            yield PRIVATE_HISTORY.paths[0]
     with contextlib.suppress(FileNotFoundError), (directory / _PAYLOADS).open("rb") as file:
         if int.from_bytes(file.read(100)[_SQLITE_VERSION]) < _ENCRYPTED_PAYLOADS:
             yield _PAYLOADS

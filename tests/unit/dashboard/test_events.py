@@ -91,6 +91,20 @@ async def test_parties_of_different_times_complete_each_other():
     assert await all_pages(History(OF_CONTRACT, [Source(Node(logs[:3]), 2), Source(Node(logs[1:]), 3)])) == [logs[::-1]]
 
 
+async def test_node_without_the_old_chain_shows_its_events_and_then_says_so():
+    class Migrated(Node):
+        def get_logs(self, query):
+            if int(query["fromBlock"], 16) < 40:
+                raise refused("pruned history unavailable", 4444)
+            return super().get_logs(query)
+
+    history = History(OF_CONTRACT, [Source(Migrated([noted(40)]), 100)])
+    found, before = await history.page(None)
+    assert [event.log for event in found] == [noted(40)]
+    with pytest.raises(RpcError, match="pruned"):
+        await history.page(before)
+
+
 async def test_block_that_cannot_be_read_is_an_error():
     with pytest.raises(RpcError, match="too much"):
         await History(OF_CONTRACT, [Source(Node([noted(7)], most=0), 100)]).page(None)

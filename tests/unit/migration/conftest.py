@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+from unittest.mock import AsyncMock
 
 import pytest
 
 from quorumkit.cli.main import run
+from quorumkit.migration import network_history
 from quorumkit.operations.governance import voting
 from quorumkit.operations.privacy import private
 from support.commands import Result
-from support.fake_migration import serving
+from support.fake_migration import HEIGHT, serving
 
 
 @pytest.fixture(autouse=True)
@@ -18,6 +20,16 @@ def quick_polls(monkeypatch):
     monkeypatch.setattr(private, "_POLL_INTERVAL", 0.001)
     monkeypatch.setattr(private, "_RETRY_DELAY", 0.001)
     monkeypatch.setattr(voting, "_POLL", 0.001)
+
+
+@pytest.fixture(autouse=True)
+def history(monkeypatch):
+    """Stands in for the Go program, whose own tests have real blocks."""
+    program = AsyncMock()
+    program.export_history.return_value.block = HEIGHT
+    for name in ("export_history", "add_history"):
+        monkeypatch.setattr(network_history, name, getattr(program, name))
+    return program
 
 
 @pytest.fixture

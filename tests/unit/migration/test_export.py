@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import ssl
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -10,10 +11,13 @@ import eth_abi
 import pytest
 
 from quorumkit.errors import RpcError
+from quorumkit.ethereum.accounts import contract_address
 from quorumkit.ethereum.hashing import keccak256_hex
 from quorumkit.migration import old_node
-from quorumkit.migration.contracts import contracts_in, read_private_export
+from quorumkit.migration.contracts import contracts_in, origin_of, read_private_export
+from quorumkit.migration.findings import regulator_findings
 from quorumkit.util.reporting import silent
+from support.certificates import authority, certify
 from support.fake_migration import FakeGoQuorum, accounts_of
 from support.migration import EXPORTS
 from support.states import Account, address
@@ -171,3 +175,45 @@ def test_parties_of_children_markers_and_extensions_are_found_over_http(export, 
     assert export("--private", "--tm", "tm.ipc", "--to", "theirs").code == 0
     extended = contracts_in(Path("theirs"))[CONTRACTS["factory2"]]
     assert (extended.parties, extended.extended_to) == ((), (new_party,))
+
+
+def test_managers_other_port_is_noticed(export, node):
+    node.manager = lambda path: (200, "I'm up!") if path == "/upcheck" else (404, "")
+    refused = export("--private", "--tm", "tm.ipc")
+    assert (refused.code, "does not know a payload" in refused.err, "Q2T" in refused.err) == (1, True, True)
+
+
+def test_forgotten_deployment_has_its_parties_and_a_forgotten_factory_call_is_an_error(export, node):
+    created, plain = contract_address(address(1), 7).lower(), node._private
+    node.private, node.deployments = {created: PUBLIC[address(20)]}, {created: KEYS}
+    node._private = lambda sent: plain(sent) | {"from": address(1), "nonce": "0x7", "blockHash": "0x1"}
+    node.eth_getTransactionReceipt, node.eth_getLogs = lambda _: None, lambda _: []
+
+    assert "1 of 1 contracts have their parties" in export("--private", "--tm", "tm.ipc").out
+
+    node.private[address(21)] = PUBLIC[address(20)]
+    refused = export("--private", "--tm", "tm.ipc", "--output", "other")
+    assert (refused.code, "--txlookuplimit 0" in refused.err, Path("other").exists()) == (1, True, False)
+
+
+@pytest.mark.parametrize(("always", "words"), [(KEYS[:1], "added regulator to every"), (None, "had regulator in")])
+def test_mandatory_and_constant_recipients_are_exported(export, node, always, words):
+    node.always, node.mandatory = always, {CONTRACTS["disputed"]: KEYS[:1]}
+    export("--private", "--tm", "tm.ipc", "--output", file := Path("ours"))
+
+    assert contracts_in(file)[CONTRACTS["disputed"]].mandatory == (KEYS[0],)
+    [finding] = regulator_findings("bank", origin_of(file), KEYS[1:], {KEYS[0]: "regulator"})
+    assert words in finding.message
+    assert regulator_findings("bank", origin_of(file), KEYS, {}) == []
+
+
+def test_manager_can_require_a_client_certificate(export, serve, node, tmp_path):
+    certify(authority(tmp_path / "ca"), tmp_path, "both")
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile="ca/ca.pem")
+    tls.load_cert_chain("both.pem", "both.key")
+    tls.verify_mode = ssl.CERT_REQUIRED
+    options = ("--private", "--tm", serve(node, tls=tls), "--tm-tls-ca", "ca/ca.pem")
+
+    assert "check --tm-tls-ca and --tm-tls-cert" in export(*options).err
+    assert "give PEM files" in export(*options, "--tm-tls-cert", "both.pem").err
+    assert "have their parties" in export(*options, "--tm-tls-cert", "both.pem", "--tm-tls-key", "both.key").out

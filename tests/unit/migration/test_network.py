@@ -321,3 +321,18 @@ def test_later_run_must_be_of_the_same_block(command, migrate, networks):
     assert "was migrated from another network" in migrate().err
     Path("new/.state/migration.json").write_text("{}")
     assert "not a record of a migration" in migrate().err
+
+
+def test_history_is_prepared_and_can_follow_the_state(migrate, history):
+    assert "history up to block 5 is ready" in migrate("--prepare").out
+    assert migrate("--no-history", "--json").json["history"] is False
+    assert not history.add_history.called
+    assert [migrate("--json").json["already_moved"] for _ in range(2)] == [False, True]
+    assert history.add_history.call_count == 1
+
+
+def test_regulator_of_all_nodes_stays_and_that_of_one_node_is_named(migrate, networks):
+    networks.nodes["node1"].always = [networks.keys["node2"], networks.keys["node3"]]
+    networks.nodes["node2"].always = [networks.keys["node3"]]
+    assert "the old manager of node1 added node2 to every transaction" in migrate().out
+    assert NetworkDirectory(Path("new")).read_spec().transaction_manager.always_for == ("node3",)

@@ -130,7 +130,10 @@ class BftEngine(GethEngine):
     )
     further_keys: ExtraKeys | None = KEYS
     max_validators: int | None = MAX_VALIDATORS
-    genesis_fields: tuple[str, ...] = ("base_fee", "gas_price", "fork", "fork_times", "state_sha256", "first_block")
+    genesis_fields: tuple[str, ...] = (
+        *("base_fee", "gas_price", "fork", "fork_times"),
+        *("state_sha256", "first_block", "previous_hash"),
+    )
     timed_forks: tuple[str, ...] = ("bpo1", "bpo2")
     """Amsterdam begins with the first block, or by vote (`bridge/fork_schedule.py`). bpo3 to bpo5 are not supported:
     geth orders them after Amsterdam, whose time is not known in advance."""

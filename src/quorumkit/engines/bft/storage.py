@@ -21,7 +21,7 @@ from quorumkit.engines.bft.recovery.recovery_plans import lacks_recovery
 from quorumkit.engines.geth_common.json_rpc import PRIVATE_STATE
 from quorumkit.engines.storage import DATABASE_DAMAGE
 from quorumkit.errors import NodeError
-from quorumkit.model.stores import DataStore, Storage, StoreName
+from quorumkit.model.stores import HISTORY, PRIVATE_HISTORY, DataStore, Storage, StoreName
 
 if TYPE_CHECKING:
     from quorumkit.model.node_record import NodeRecord
@@ -50,7 +50,7 @@ _SCRATCH = (
 
 def storage(record: NodeRecord) -> Storage:
     private = [_PRIVATE_STATE] if record.tm else []
-    return Storage((*private, _LAST_VOTE, _CONSENSUS, _CHAIN), _SCRATCH, (CONFIG, GENESIS))
+    return Storage((*private, _LAST_VOTE, _CONSENSUS, _CHAIN, HISTORY, PRIVATE_HISTORY), _SCRATCH, (CONFIG, GENESIS))
 
 
 async def check_repair(directory: Path, record: NodeRecord, stores: Collection[StoreName]) -> None:

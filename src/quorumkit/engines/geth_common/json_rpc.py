@@ -109,6 +109,7 @@ def json_rpc_server(
             *(_access_flags(record.access) if record.access else ()),
             *(f"--path-prefix={path}" for path in record.server.path_prefixes),
             f"--max-logs={record.server.max_logs}",
+            *(["--refuse-missing-history"] if record.server.missing_history == "refuse" else []),
             *filter(_RPC_SERVER_FLAGS.fullmatch, record.engine.client_arguments),
         ),
         ready=LogReadinessProbe(lambda line: line.startswith("INFO ready")),

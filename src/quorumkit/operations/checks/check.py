@@ -185,6 +185,8 @@ class Checker:
             return max(0, quantity(answer, "eth_blockNumber", name) - newest)
 
         async def hash_at(name: str, height: int) -> str | None:
+            if spec.genesis.first_block > max(height, 1):  # nodes differ in whether they have the old chain's history
+                return spec.genesis.previous_hash or "0x"
             with expecting(f"{name}: eth_getBlockByNumber"):
                 found = await clients.answers[name].call("eth_getBlockByNumber", hex(height), False)
                 return str(found["hash"]) if found else None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Sequence
+from typing import Any
 
 from quorumkit.errors import QuorumkitError
 from quorumkit.model.health import problems_in
@@ -39,6 +40,7 @@ async def check_readiness(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) ->
         *([_members(spec), await _keys(nodes)] if has_spec else []),
         await _roles(nodes, statuses[0].name),
         *([_private(nodes, statuses)] if can_change_parties(spec) else []),
+        *await _history(nodes, statuses),
         _api_keys(spec),
         _tls(spec),
         *([_link(spec)] if spec.member and spec.consensus.kind == "bft" else []),
@@ -140,6 +142,30 @@ def _private(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> Finding:
             text = f"{nodes.label(status.name)} runs an earlier Quorumkit, whose private results a party can change"
             return Finding("private", "note", text, "upgrade it: docs/how-to/upgrade.md")
     return Finding("private", "ok", "the results of all private groups are final")
+
+
+async def _history(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[Finding]:
+    """Returns a finding if the network continues another chain."""
+
+    async def ask(name: str) -> Any:
+        async with await nodes.client(name) as rpc:
+            return await rpc.call("quorumkit_history")
+
+    has_moved = nodes.spec.genesis.first_block > 1
+    if not has_moved and not isinstance(nodes.directory, NodeDirectory):
+        return []
+    found = await nodes.each(ask, [status.name for status in statuses])
+    for name, has in found.answers.items():
+        if not has["public"] or has["lacksPrivate"]:
+            what = "its private transactions" if has["public"] else "the blocks"
+            effect = "refuses requests for them" if has["refuses"] else "shows them as empty, which misleads indexers"
+            text = f"{nodes.label(name)} lacks {what} before block {int(has['firstBlock'], 16)}, and {effect}"
+            other = f"set rpc.missing_history to {'empty' if has['refuses'] else 'refuse'}"
+            advice = f"run quorumkit history add FILE{nodes.option}, or {other}: docs/how-to/leave-goquorum.md"
+            return [Finding("history", "note", text, advice)]
+    if found.failures:
+        return [_unknown("history", nodes, next(iter(found.failures)))] if has_moved else []
+    return [Finding("history", "ok", "the blocks from before the migration are there")]
 
 
 def _api_keys(spec: NetworkSpec) -> Finding:

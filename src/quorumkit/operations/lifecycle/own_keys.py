@@ -11,7 +11,7 @@ from quorumkit.errors import UsageError
 from quorumkit.ethereum.keystores import decrypt_key, keystore_files
 from quorumkit.model.node_keys import NODEKEY, PASSWORD, TM_KEY, account_of, load_account_keys, write_own_keys
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.model.tm_keys import KeyPair, TmKeyError, pair_of_private_key
+from quorumkit.model.tm_keys import KeyPair, TmKeyError, pair_of_private_key, parse_public_key
 from quorumkit.util.reporting import Progress
 from quorumkit.util.text import read_text
 
@@ -106,11 +106,32 @@ def _open_keystore(path: Path, passwords: Sequence[bytes]) -> bytes:
     raise UsageError(f"{path}: no password opens this keystore", hint=_ADVICE)
 
 
+def _inline_tm_key(path: Path) -> KeyPair | None:
+    """Reads an entry of Tessera's `keyData` with both keys in base64, as a vault has them too. A single text is not
+    enough, as the public key would pass for a private one."""
+    from nacl.bindings import crypto_scalarmult_base
+
+    try:
+        entry = json.loads(path.read_bytes())
+        [entry] = entry["keys"]["keyData"] if "keys" in entry else [entry]
+        public, private = (parse_public_key(entry[name]) for name in ("publicKey", "privateKey"))
+    except (OSError, ValueError, LookupError, TypeError, AttributeError, TmKeyError):
+        return None
+    if crypto_scalarmult_base(private) != public:
+        raise UsageError(f"{path}: its privateKey is not that of its publicKey")
+    return KeyPair(public, private)
+
+
 def _open_tm_key(path: Path, passwords: Sequence[bytes]) -> KeyPair:
+    if inline := _inline_tm_key(path):
+        return inline
     for password in passwords:
         try:
             return pair_of_private_key(path, password)
         except TmKeyError as error:
             if "password" not in error.message.removeprefix(str(path)):
-                raise UsageError(error.message, hint="give the private key's file, such as tm.key") from None
+                raise UsageError(
+                    error.message,
+                    hint="give the private key's file, such as tm.key, or JSON with privateKey and publicKey",
+                ) from None
     raise UsageError(f"{path}: no password opens this locked key", hint=_ADVICE)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 
 import pytest
@@ -76,3 +77,12 @@ def test_unusable_file_is_refused(old, keystore, tm_key, reason):
 def test_keys_for_a_whole_network_are_refused():
     with pytest.raises(UsageError, match="only for a member's own node"):
         OwnKeys(KEYS).check_fit(spec_of(2))
+
+
+def test_tm_key_can_come_from_tesseras_configuration(tmp_path):
+    file, entry = tmp_path / "config.json", {"privateKey": base64.b64encode(PAIR.private).decode()}
+    file.write_text(json.dumps({"keys": {"keyData": [entry | {"publicKey": PAIR.public_base64}]}}))
+    assert read_own_keys([], file, [], silent).tm_key == PAIR
+    file.write_text(json.dumps(entry | {"publicKey": entry["privateKey"]}))
+    with pytest.raises(UsageError, match="is not that of its publicKey"):
+        read_own_keys([], file, [], silent)

@@ -1,4 +1,4 @@
-package privateapi
+package jsonrpc
 
 import (
 	"encoding/json"
@@ -9,9 +9,9 @@ import (
 
 func TestFieldsAreChangedWithoutTouchingOthers(t *testing.T) {
 	object := json.RawMessage(`{"gone":1, "kept":{"to":9007199254740993},"to":"0x7a"}`)
-	changed := withFields(object, fields{"gone": nil, "to": (*common.Address)(nil), "reason": `"no"`, "logs": listOf(nil)})
+	changed := WithFields(object, Fields{"gone": nil, "to": (*common.Address)(nil), "reason": `"no"`, "logs": List[any](nil)})
 	const want = `[{"kept":{"to":9007199254740993},"logs":[],"reason":"\"no\"","to":null},1]`
-	if got := listOf([]any{changed, 1}); string(got) != want {
+	if got := List([]any{changed, 1}); string(got) != want {
 		t.Errorf("%s", got)
 	}
 }

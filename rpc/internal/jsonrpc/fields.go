@@ -1,4 +1,4 @@
-package privateapi
+package jsonrpc
 
 import (
 	"encoding/json"
@@ -6,17 +6,15 @@ import (
 	"slices"
 
 	"github.com/tidwall/gjson"
-
-	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
 // geth's results are changed as text. Decoding and encoding them again would cost more than geth needs to produce them.
 
-// fields are changes to a JSON object. Their names need no escaping. The untyped nil removes a field.
-type fields map[string]any
+// Fields are changes to a JSON object. Their names need no escaping. The untyped nil removes a field.
+type Fields map[string]any
 
-// withFields returns an object with some fields replaced, added or removed.
-func withFields(object json.RawMessage, changes fields) json.RawMessage {
+// WithFields returns an object with some fields replaced, added or removed.
+func WithFields(object json.RawMessage, changes Fields) json.RawMessage {
 	text := append(make([]byte, 0, len(object)+1024), '{')
 	begin := func(name string) {
 		if len(text) > 1 {
@@ -33,20 +31,20 @@ func withFields(object json.RawMessage, changes fields) json.RawMessage {
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		if value := changes[name]; value != nil {
 			begin(name)
-			text = append(text, jsonrpc.Marshal(value)...)
+			text = append(text, Marshal(value)...)
 		}
 	}
 	return append(text, '}')
 }
 
-// listOf encodes a list without reading its raw items again.
-func listOf(items []any) json.RawMessage {
+// List encodes a list without reading its raw items again.
+func List[T any](items []T) json.RawMessage {
 	text := []byte{'['}
 	for i, item := range items {
 		if i > 0 {
 			text = append(text, ',')
 		}
-		text = append(text, jsonrpc.Marshal(item)...)
+		text = append(text, Marshal(item)...)
 	}
 	return append(text, ']')
 }

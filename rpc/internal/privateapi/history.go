@@ -1,0 +1,29 @@
+package privateapi
+
+import (
+	"context"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private"
+)
+
+// EnterPast passes the gate for the private history from before a migration; see history.Gate.
+func (api *API) EnterPast(ctx context.Context, block uint64, contracts []common.Address, waits bool) error {
+	var patience time.Duration
+	if waits {
+		patience = executionTimeout
+	}
+	return unlessPublic(api.gate.Enter(ctx, block, private.Scope{Addresses: contracts, AllGroups: len(contracts) == 0}, patience))
+}
+
+// HasImported reports whether one of some contracts, or any contract, is private and was imported.
+func (api *API) HasImported(ctx context.Context, block uint64, contracts []common.Address) (bool, error) {
+	scope := private.Scope{Addresses: contracts, AllGroups: len(contracts) == 0, BeforeImport: true}
+	err := unlessPublic(api.gate.Enter(ctx, block, scope, executionTimeout))
+	if private.ReasonOf(err) == private.ReasonNoHistory {
+		return true, nil
+	}
+	return false, err
+}
