@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from itertools import count
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -33,8 +34,10 @@ async def transfer(old: NetworkDirectory, tokens: list[str], numbers: range) -> 
     """Sends a transfer for each number. Deploys the tokens first, if the list is empty."""
     async with await IpcRpc.connect(old.path / SOCKET) as rpc:
         (account,) = await rpc.call("eth_accounts")
+        nonces = count(int(await rpc.call("eth_getTransactionCount", account, "latest"), 16))  # raft's pool lags
 
         async def send(number: int, **fields: Any) -> Any:
+            fields["nonce"] = hex(next(nonces))
             fields |= {"privateFor": []} if (number + 1) % TOKENS == 0 else {}
             return await rpc.call("eth_sendTransaction", {"from": account, "gas": hex(10**6), **fields}, timeout=120)
 

@@ -222,7 +222,7 @@ def test_network_that_moved_with_an_earlier_release_chooses_its_answers(new):
     write_fields(
         NetworkDirectory(new.path), {"rpc.missing_history": "refuse", "engine.client_arguments": ["--graphql"]}
     )
-    assert "restart" in new.run("up").err
+    assert "restart" in new.run("up").out
     new.down()
     new.up()
     assert "is for one node" in new.on_node("history add", PRIVATE, code=2).err
@@ -232,6 +232,7 @@ def test_network_that_moved_with_an_earlier_release_chooses_its_answers(new):
         new.ask(2, "eth_getLogs", query)
     new.assert_invariants()
     new.verify()
+    assert "the old network" in run("export", "state", new.path, "--height", "2", code=2).err
     body = json.dumps({"query": "query($n: Long = 2) {logs(filter: {fromBlock: $n}) {index}}"}).encode()
     with pytest.raises(urllib.error.HTTPError) as refusal:
         urllib.request.urlopen(client_of(new, 1, "/graphql").url, body, timeout=TIMEOUT)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
@@ -59,21 +60,38 @@ func (o object) write(w rlp.EncoderBuffer, fields []string) {
 	for _, name := range fields {
 		switch name[0] {
 		case '#':
-			w.WriteBytes(common.TrimLeftZeroes(common.FromHex(o.get(name[1:]))))
+			w.WriteBytes(numberIn(o.get(name[1:])))
 		case '*':
 			list := w.List()
 			for _, element := range gjson.Parse(o.get(name[1:])).ForEach {
 				if inner := elementFields[name]; inner != nil {
 					parse(element.Raw).write(w, inner)
 				} else {
-					w.WriteBytes(common.FromHex(element.Str))
+					w.WriteBytes(bytesIn(element.Str))
 				}
 			}
 			w.ListEnd(list)
 		default:
-			w.WriteBytes(common.FromHex(o.get(name)))
+			w.WriteBytes(bytesIn(o.get(name)))
 		}
 	}
+}
+
+// misspelt stands for a value that no node writes so, and thus fails the proof. Searches compare texts, and would miss it.
+var misspelt = []byte("misspelt")
+
+func bytesIn(text string) []byte {
+	if decoded, err := hexutil.Decode(text); err == nil || text == "" {
+		return decoded
+	}
+	return misspelt
+}
+
+func numberIn(text string) []byte {
+	if decoded, err := hexutil.DecodeBig(text); err == nil {
+		return decoded.Bytes()
+	}
+	return misspelt
 }
 
 // encode returns the RLP of some fields, after the type if that is not 0 (EIP-2718).
@@ -97,7 +115,7 @@ func hashOfHeader(h object) common.Hash {
 		fields = fields[:len(fields)-1]
 	}
 	if h.get("mixHash") == istanbulDigest {
-		h = append(object{"extraData", common.Bytes2Hex(withoutCommits(common.FromHex(h.get("extraData"))))}, h...)
+		h = append(object{"extraData", hexutil.Encode(withoutCommits(common.FromHex(h.get("extraData"))))}, h...)
 	}
 	return crypto.Keccak256Hash(h.encode(0, fields))
 }

@@ -241,7 +241,9 @@ func TestNodeRefusesAFileThatAMemberHasChanged(t *testing.T) {
 		{`"value":"0x0"`, `"value":7`, "not as a node writes it"},
 		{`"from":"` + sender, `"from":"` + markerAddress, "a sender"},
 		{`"logIndex":"0x0"`, `"logIndex":"0x1"`, "or a log"},
-		{`"status":"0x1"`, `"root":"0x00"`, "the receipts of block"},
+		{`"status":"0x1"`, `"root":"0x01"`, "the receipts of block"},
+		{`"topics":["0x0`, `"topics":["0x`, "the receipts of block"},
+		{`"logs":[]`, `"logs":{}`, "not as a node writes it"},
 	} {
 		wantError(t, add(s, rewritten(t, func(_ *writer, _ uint64, items []item) {
 			for i := range items {
@@ -252,9 +254,9 @@ func TestNodeRefusesAFileThatAMemberHasChanged(t *testing.T) {
 	wantError(t, add(s, rewritten(t, func(w *writer, _ uint64, _ []item) { w.entries = nil })), "the index")
 	wantError(t, add(s, rewritten(t, func(_ *writer, _ uint64, items []item) { // as if no header could prove these receipts
 		if len(items) == 3 && isPrivate(items[1].json) {
-			items[2].json = strings.Replace(items[2].json, `"status"`, `"root"`, 1)
+			items[2].json = strings.Replace(items[2].json, `"status":"0x1"`, `"root":"`+fillerHash+`"`, 1)
 		}
-	})), "the receipts of block")
+	})), "before Byzantium")
 	if left := must(os.ReadDir(filepath.Dir(s.public.path))); len(left) > 0 {
 		t.Error(left)
 	}

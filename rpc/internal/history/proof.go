@@ -61,7 +61,7 @@ func (b *block) prove() error {
 		if hash.Str != crypto.Keccak256Hash(encoded).Hex() || hash.Str != tx.get("hash") {
 			return fmt.Errorf("transaction %d of block %d does not match its hash", i, b.number)
 		}
-		if r.get("status") == "" {
+		if r.get("status") == "" && len(bytesIn(r.get("root"))) == common.HashLength {
 			fields, b.isUnproven = earlyReceiptFields, b.isUnproven || isPrivate(b.transactions[i])
 		}
 		transactions, receipts = append(transactions, encoded), append(receipts, r.encode(quantity(tx.get("type")), fields))
@@ -130,7 +130,8 @@ func senderOf(tx object, isPrivate bool) (sender common.Address) {
 	return sender
 }
 
-// isUnambiguous reports whether every client reads a value as the proof does: no name comes twice, and texts are hexadecimal.
+// isUnambiguous reports whether every client reads a value as the proof does: no name comes twice, texts are hexadecimal,
+// and no object stands for a list.
 func isUnambiguous(value gjson.Result) bool {
 	if value.Type != gjson.JSON {
 		digits, isHex := strings.CutPrefix(value.Str, "0x")
@@ -140,6 +141,8 @@ func isUnambiguous(value gjson.Result) bool {
 	for name, inner := range value.ForEach {
 		isFlag := inner.IsBool() && (name.Str == "removed" || name.Str == "isPrivacyMarkerTransaction")
 		if !isFlag && !isUnambiguous(inner) || slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name.Str) }) {
+			return false
+		} else if value.IsObject() && inner.IsObject() {
 			return false
 		} else if value.IsObject() {
 			names = append(names, name.Str)

@@ -116,7 +116,7 @@ class PartySearch:
             async for line in list_private(self.history, self.progress):
                 if last := line.get("result"):
                     first = last["block"] + 1
-                    if (await self.node.header(last["block"])).block_hash != last["block_hash"]:
+                    if last["block"] and (await self.node.header(last["block"])).block_hash != last["block_hash"]:
                         raise UsageError(f"{self.history} is of another chain than {self.node.name}")
                     continue
                 outer, fields, receipt = line["own"]

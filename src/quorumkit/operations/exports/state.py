@@ -23,7 +23,15 @@ from typing import Any, BinaryIO, Literal, NamedTuple
 
 import orjson
 
-from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError, NotRunningError, QuorumkitError, RpcError
+from quorumkit.errors import (
+    CorruptFileError,
+    NewerFormatError,
+    NodeError,
+    NotRunningError,
+    QuorumkitError,
+    RpcError,
+    UsageError,
+)
 from quorumkit.ethereum.hashing import EMPTY_ROOT, TrieRoot, encode_account, keccak256, keccak256_hex, rlp_encode
 from quorumkit.ethereum.rpc import expecting, quantity
 from quorumkit.model.directory import not_running
@@ -390,13 +398,15 @@ async def export_state(
     proved to be the block's. It is read from that node, or from the first that knows all of it.
 
     Raises:
-        UsageError: the file is there already.
+        UsageError: the file is there already, or the block is from before a migration.
         NotRunningError: no node runs.
         NodeError, RpcError: none of them can tell it; the message is of the first one.
         OSError: the file cannot be written.
     """
     if to is not None and to.exists():
         raise file_exists_error(to)
+    if height and height < (moved := network.spec.genesis.first_block - 1):  # a filler block has the final state
+        raise UsageError(f"the states of this chain begin after block {moved}", hint="ask a node of the old network")
     started = {one.name for one in await network.status() if one.started}
     names = [one.name for one in network.plan.members if one.name in started and node in (None, one.name)]
     if not names:
