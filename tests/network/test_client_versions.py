@@ -72,9 +72,10 @@ def test_later_release_is_taken_alone_or_together(network, tmp_path):
     """No later release exists yet, so these are 0.40.1 with other numbers."""
     shipped = INSTALLER.install("1.17.11", progress=silent).cometbft[NEW].path.read_bytes()
     files = {version: tmp_path / f"comet-{version}" for version in ("0.40.7", "0.40.8", "0.40.9")}
+    exits = b"#!/bin/sh\necho 0.39.0; exit\n"
     for version, path in files.items():
         content = shipped.replace(b"cometbft\tv0.40.1", f"cometbft\tv{version}".encode())
-        path.write_bytes(b"Oops" + content[4:] if version == "0.40.9" else content)
+        path.write_bytes(exits + content[len(exits) :] if version == "0.40.9" else content)
         path.chmod(0o755)
     network.up("-n", "2", "--exchange")
 

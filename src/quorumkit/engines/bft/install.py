@@ -18,6 +18,7 @@ from quorumkit.errors import EngineError
 from quorumkit.model.values import minor_line, version_numbers
 from quorumkit.model.versions import FIRST_COMETBFT, VERSION, is_at_least, newest_of
 from quorumkit.util.files import sha256_of
+from quorumkit.util.reporting import Progress
 
 GETH = GoProgram(
     name="geth",
@@ -82,10 +83,13 @@ def check_comet(path: Path) -> Binary:
 def _version_of_own_build(path: Path) -> str:
     """Returns the version of a build from a source folder, whose module has none. If it prints none either, returns
     the last switch whose code it has."""
-    printed = check_binary(path, None, name=COMET.title, version_line=re.compile(f"(?P<version>{VERSION})")).version
-    if printed != _UNRELIABLE:
+    if (printed := _printed_version(path)) != _UNRELIABLE:
         return printed
     return "0.40.1" if _SINCE_0_40_1 in path.read_bytes() else FIRST_COMETBFT
+
+
+def _printed_version(path: Path) -> str:
+    return check_binary(path, None, name=COMET.title, version_line=re.compile(f"(?P<version>{VERSION})")).version
 
 
 def _of_this_line(version: str, where: str = "") -> str:
@@ -99,6 +103,15 @@ def _of_this_line(version: str, where: str = "") -> str:
 
 class BftInstaller(GoInstaller):
     """Installs the chosen versions of CometBFT, and the shipped ones before them, which the network may still run."""
+
+    def install(
+        self, version: str, *, override: Path | None = None, image: str | None = None, progress: Progress
+    ) -> Binary:
+        """Also runs each selected file, as one that waits for a switch would otherwise fail on all nodes at once."""
+        for name, helper in self.helpers_for(override).items():
+            if name != SERVER.name and isinstance(helper, Binary):
+                _printed_version(helper.path)
+        return super().install(version, override=override, image=image, progress=progress)
 
     def helpers_for(self, client: Path | None) -> dict[str, Helper]:
         """The newest CometBFT is called `cometbft`, and the others have their version in their name."""

@@ -414,6 +414,12 @@ def test_unpinned_version_is_not_built_without_its_checksums(cache, monkeypatch)
         BFT.install("1.17.99", progress=silent)
 
 
+def test_cometbft_that_cannot_run_is_refused_before_any_switch(tmp_path, cache, monkeypatch):
+    (path := comet(tmp_path / "mine", monkeypatch, "v0.40.5")).write_bytes(b"for another processor")
+    with pytest.raises(EngineError, match="cannot be run"):
+        BFT.choosing([str(path)]).install("1.17.11", progress=silent)
+
+
 def test_cometbft_is_found_beside_the_named_geth(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     named = geth(tmp_path / "bin/geth", "1.17.11")
     assert BFT.find("1.17.11", override=named) is None
