@@ -18,11 +18,12 @@ import time
 from pathlib import Path
 
 from measuring import SKIPPED, machine
-from results import with_results
+from results import blocks, with_result
 
 HERE = Path(__file__).resolve().parent
 README = HERE / "README.md"
-NAMES = sorted({path.stem for path in HERE.glob("*.py")} - {"all", "distance", "linked", "measuring", "results"})
+_HELPERS = {"all", "distance", "linked", "measuring", "migrated_history", "results"}
+NAMES = sorted({path.stem for path in HERE.glob("*.py")} - _HELPERS)
 
 
 def run(name: str, options: list[str]) -> tuple[int, str]:
@@ -48,9 +49,12 @@ def main() -> None:
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - set(NAMES):
         parser.error(f"there is no benchmark {', '.join(sorted(unknown))}; there are {', '.join(NAMES)}")
+    available = [*blocks(README.read_text(encoding="utf-8"))] if arguments.write else NAMES
+    if unpublished := set(arguments.names) - set(available):
+        parser.error(f"--write: first add the lines <!-- {min(unpublished)} --> and <!-- end --> to {README}")
     print(machine())
     failed = []
-    for name in arguments.names or NAMES:
+    for name in arguments.names or available:
         print(f"\n## {name}", flush=True)
         began = time.monotonic()
         code, output = run(name, [*arguments.options, *(["--quick"] if arguments.quick else [])])
@@ -61,7 +65,7 @@ def main() -> None:
             failed.append(name)
         elif arguments.write and not is_skipped:
             page = README.read_text(encoding="utf-8")
-            README.write_text(with_results(page, machine(), {name: output}), encoding="utf-8")
+            README.write_text(with_result(page, name, arguments.options, machine(), output), encoding="utf-8")
     if failed:
         sys.exit(f"error: failed: {', '.join(failed)}")
 

@@ -1,15 +1,14 @@
 """Writes the output of benchmarks into README.md. Pure.
 
-The output of `NAME.py` stands between the comments `<!-- NAME -->` and `<!-- end -->`. The block `machine` names the
-machine and the commit.
+The output of `NAME.py` stands between the comments `<!-- NAME -->` and `<!-- end -->`. Its last line names the
+command, the machine and the commit, so that a run of one benchmark leaves the other blocks true.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-
-EARLIER = "These figures are from an earlier commit."
+import shlex
+from collections.abc import Sequence
 
 _BLOCK = re.compile(r"^<!-- (?P<name>\w+) -->\n(?P<text>.*?)^<!-- end -->$", re.MULTILINE | re.DOTALL)
 
@@ -19,15 +18,8 @@ def blocks(page: str) -> dict[str, str]:
     return {match["name"]: match["text"].strip() for match in _BLOCK.finditer(page)}
 
 
-def with_results(page: str, machine: str, outputs: Mapping[str, str]) -> str:
-    """Returns the page with new outputs. If the machine or commit has changed, marks all other tables as earlier."""
-    is_same_run = blocks(page)["machine"] == machine
-
-    def replaced(match: re.Match[str]) -> str:
-        name = match["name"]
-        text = {**outputs, "machine": machine}.get(name, match["text"]).strip()
-        if name not in {*outputs, "machine"} and not is_same_run and "|" in text and not text.endswith(EARLIER):
-            text += f"\n\n{EARLIER}"
-        return f"<!-- {name} -->\n\n{text}\n\n<!-- end -->"
-
-    return _BLOCK.sub(replaced, page)
+def with_result(page: str, name: str, options: Sequence[str], machine: str, output: str) -> str:
+    """Returns the page with the whole block of one benchmark replaced."""
+    command = shlex.join([f"{name}.py", *options])
+    block = f"<!-- {name} -->\n\n{output.strip()}\n\n`{command}`. {machine}\n\n<!-- end -->"
+    return _BLOCK.sub(lambda match: block if match["name"] == name else match[0], page)

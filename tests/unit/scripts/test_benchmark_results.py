@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -10,13 +11,10 @@ from pathlib import Path
 import pytest
 
 import measuring
-from all import NAMES
-from results import EARLIER, blocks, with_results
+from all import NAMES, README
+from results import blocks, with_result
 
-PAGE = """<!-- machine -->
-old machine
-<!-- end -->
-Text.
+PAGE = """Text.
 <!-- load -->
 | 1 |
 <!-- end -->
@@ -26,17 +24,25 @@ Text.
 """
 
 
-def test_results_replace_their_tables_and_other_tables_count_as_earlier():
-    page = with_results(PAGE, "new machine", {"load": "\n| 3 |\n"})
-    assert blocks(page) == {"machine": "new machine", "load": "| 3 |", "up": f"| 2 |\n\n{EARLIER}"}
-    assert "\nText.\n" in page
-    page = with_results(page, "new machine", {"up": "| 4 |"})
-    assert blocks(page) == {"machine": "new machine", "load": "| 3 |", "up": "| 4 |"}
+def test_result_replaces_only_its_block_and_names_its_run():
+    page = with_result(PAGE, "load", ["--rounds", "3"], "New machine.", "\n| 3 |\n")
+    assert blocks(page) == {"load": "| 3 |\n\n`load.py --rounds 3`. New machine.", "up": "| 2 |"}
+    assert page.startswith("Text.\n")
 
 
-def test_readme_has_a_block_for_each_benchmark():
-    folder = measuring.ROOT / "benchmarks"
-    assert blocks((folder / "README.md").read_text(encoding="utf-8")).keys() == {"machine", *NAMES}
+def test_readme_names_each_benchmark_and_the_run_of_each_table():
+    page = README.read_text(encoding="utf-8")
+    assert [name for name in NAMES if f"`{name}.py" not in page] == []
+    for name, text in blocks(page).items():
+        assert name in NAMES
+        assert not text or re.fullmatch(rf"`{name}\.py.*`\. Measured on .* commit \S+", text.splitlines()[-1])
+
+
+def test_write_refuses_a_benchmark_without_a_block():
+    command = [sys.executable, README.with_name("all.py"), "--write", "sender"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (2, "")
+    assert "<!-- sender -->" in done.stderr
 
 
 def test_row_has_median_and_range(capsys):
