@@ -19,9 +19,10 @@ from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign, sign_private
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.util.unix_sockets import short_socket_path
-from support.networks import RunningNetwork, brought_up, eventually, quorumkit
+from support.networks import RunningNetwork, brought_up, destroy, eventually, quorumkit
 from support.ports import free_ports
 from support.private_client import Client, clients_of
+from support.releases import PREVIOUS, release_environment
 
 pytestmark = pytest.mark.network
 
@@ -202,38 +203,41 @@ def test_old_copy_refuses_reads_until_its_party_answers(network, tmp_path):
 
 
 @pytest.mark.slow
-def test_stopped_contract_is_hidden_at_the_health_port_and_has_a_way_out(tmp_path):
-    """The only copy of a payload is lost after node1 has run it."""
+def test_stopped_contract_is_hidden_at_the_health_port_and_has_a_way_out(tmp_path, request):
+    """The only copy of a payload is lost after node1 has run it, in a group that is not final yet."""
     path, port = tmp_path / "bank", free_ports(1)[0]
-    assert quorumkit("init", path, "-n", "1", "--observers", "1", "--private").code == 0
+    assert quorumkit("init", path, "-n", "1", "--observers", "1", "--private", env=release_environment()).code == 0
     spec = path / "quorumkit.yaml"
     spec.write_text(f"{spec.read_text()}ports:\n  health: {port}\n")
-    with brought_up(path) as network:
-        contract = create(network, 2)
-        copy_node(network, 2, tmp_path / "copy")
-        write(network, contract, 43, 2)
-        only_in_state = create(network, 2)
-        network.down()
-        put_back(network, 2, tmp_path / "copy")
-        lose_payloads(network, 1)
-        network.up()
-        text = f"node2: the private contract {contract} is stopped"
-        eventually(lambda: text in private_violations(network), "the stopped contract")
-        assert "differs from that of node1" in private_violations(network)
-        metrics, status = (
-            urllib.request.urlopen(f"http://127.0.0.1:{port}/{page}").read().decode() for page in ("metrics", "status")
-        )
-        assert re.search(r'quorumkit_stopped_private_contracts{.*node="node2".*of="#1"', metrics)
-        for address in (contract, only_in_state):
-            assert address[2:].lower() not in (metrics + status).lower()
-        assert key_of(network, 1) not in metrics + json.dumps(json.loads(status)[1])
-        network.down()
-        for number in (1, 2):
-            lose_state(network, number)
-        network.up()
-        network.assert_invariants()
-        write(network, contract, 44, 2)
-        wait_for_value(network, contract, 44, 1, 2)
+    network = RunningNetwork(path, release=PREVIOUS)
+    request.addfinalizer(lambda: destroy(path))
+    network.up()
+    contract = create(network, 2)
+    copy_node(network, 2, tmp_path / "copy")
+    write(network, contract, 43, 2)
+    only_in_state = create(network, 2)
+    network.down()
+    put_back(network, 2, tmp_path / "copy")
+    lose_payloads(network, 1)
+    network.release = None
+    network.up()
+    text = f"node2: the private contract {contract} is stopped"
+    eventually(lambda: text in private_violations(network), "the stopped contract")
+    assert "differs from that of node1" in private_violations(network)
+    metrics, status = (
+        urllib.request.urlopen(f"http://127.0.0.1:{port}/{page}").read().decode() for page in ("metrics", "status")
+    )
+    assert re.search(r'quorumkit_stopped_private_contracts{.*node="node2".*of="#1"', metrics)
+    for address in (contract, only_in_state):
+        assert address[2:].lower() not in (metrics + status).lower()
+    assert key_of(network, 1) not in metrics + json.dumps(json.loads(status)[1])
+    network.down()
+    for number in (1, 2):
+        lose_state(network, number)
+    network.up()
+    network.assert_invariants()
+    write(network, contract, 44, 2)
+    wait_for_value(network, contract, 44, 1, 2)
 
 
 @pytest.mark.slow

@@ -174,3 +174,19 @@ func TestBlobTransactionsAreRefused(t *testing.T) {
 		t.Error("geth got", fake.Methods())
 	}
 }
+
+func TestPayloadOnItsWayDelaysNoOtherTransactionOfTheAccount(t *testing.T) {
+	o, fake, _ := withFakeGeth(t, func(method, _ string) string {
+		return map[string]string{"eth_getBalance": `"result":"0xffffffffffffffffff"`}[method]
+	})
+	from, _ := json.Marshal(alice)
+	draft := func() *Draft { return &Draft{Fields: map[string]json.RawMessage{"from": from, "to": from}} }
+	private := draft()
+	private.Deliver = func(ctx context.Context) error {
+		_, err := o.Send(ctx, draft())
+		return err
+	}
+	if _, err := o.Send(t.Context(), private); err != nil || len(fake.ParamsOf("eth_sendRawTransaction")) != 2 {
+		t.Error(err, fake.Methods())
+	}
+}
