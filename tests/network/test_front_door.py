@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -30,11 +28,15 @@ def test_tutorial_with_processes(bft: Binary, tmp_path: Path) -> None:
         destroy(tmp_path / "tutorial")
 
 
-def test_readme_example_passes(bft: Binary, tmp_path: Path) -> None:
-    [example] = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"), re.DOTALL)
-    (tmp_path / "test_example.py").write_text(f"from web3 import Web3\n{example}")
-    done = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert "1 passed" in done.stdout, done.stdout
+def test_two_organisations_of_the_readme_share_a_private_contract(bft: Binary, tmp_path: Path) -> None:
+    page, section = ROOT / "README.md", ("Share a ledger", "Limits and figures")
+    *_, last = tutorial.steps(page, *section)
+    assert (last.who, last.lines) == ("insurer", ["7"])
+    try:
+        tutorial.follow(*section, tmp_path, {"127.0.0.": f"{tutorial.SUBNET}."}, page)
+    finally:
+        for ledger in tmp_path.glob("*/ledger"):
+            destroy(ledger)
 
 
 @pytest.mark.parametrize("name", EXAMPLES)

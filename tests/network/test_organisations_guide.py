@@ -21,13 +21,12 @@ from support.company_networks import PASSWORD, PROXY_PORT, Companies, is_tls_1_3
 from support.networks import TIMEOUT, destroy, eventually, quorumkit
 from support.paths import ROOT
 from support.releases import release_environment
+from support.tutorial import SUBNET
 
 pytestmark = pytest.mark.network
 
 PAGE = ROOT / "docs/how-to/several-organisations.md"
 STORY = ("Found the network", "Settings of your own")
-SUBNET = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}"
-"""Loopback addresses that no other test process uses."""
 
 EARLIER = "3c8a85f35"
 """The last commit before invitations and expulsions."""

@@ -15,6 +15,8 @@ from support.paths import ROOT
 from support.waiting import poll
 
 PAGE = ROOT / "docs/tutorial.md"
+SUBNET = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}"
+"""Loopback addresses that no other test process uses."""
 _TIMEOUT = 600
 _READS = re.compile(r"\.get\(\)|node status|^curl |^quorumkit (votes|status|members list)$")
 """Commands that are repeated until their output is right: a reader types more slowly than a block reaches a node."""
