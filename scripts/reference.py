@@ -40,6 +40,12 @@ TOOLS_PAGE = DOCS / "how-to/connect-your-tools.md"
 PROBLEMS_PAGE = PAGES / "problems.md"
 _NOTE = "<!-- Written by scripts/reference.py; run `make docs` after a change. -->"
 _WIDE = 10_000  # columns: no wrapping, as Markdown viewers wrap lines themselves
+_COMMON_OPTIONS = {
+    "-d, --dir DIR": ("The same as DIR.  [", "The directory of a network, of a member, or of a node.  ["),
+    "--through DIRECTORY": ("Use only the node in this directory.  [",),
+    "--json": ("Print the result as JSON.",),
+}
+"""Options that the page explains once, with the start of their usual help. A command has them in its usage line."""
 
 
 def pages() -> dict[Path, str]:
@@ -113,6 +119,8 @@ def cli_page() -> str:
         "Results go to standard output, progress and errors to standard error. `--json` prints the result for "
         'machines; an error then is `{"error": {"kind", "message", "hint"}}`. Exit codes: 0 done, 1 failed, '
         "2 misuse, 3 incomplete, 130 interrupted. `--help` after any command shows the same text.",
+        "`-d` or `--dir` names the directory of a network, of a member, or of a node, as `[DIR]` does. `--through` "
+        "uses only the node in a directory; its default is `$QUORUMKIT_NODE_DIR`, which a node's container sets.",
         "Without `[DIR]` or `--dir`, a command uses `$QUORUMKIT_NETWORK`, else the current "
         "directory if it is a network, else `./mynet` if it exists, else the nearest network above the current "
         "directory. `$QUORUMKIT_CACHE` sets the cache directory, which has the "
@@ -130,13 +138,18 @@ def _command(command: click.Command, parent: click.Context, name: str) -> list[s
     if command.hidden:
         return []
     with click.Context(command, parent=parent, info_name=name, max_content_width=_WIDE) as context:
-        usage = " ".join([context.command_path, *command.collect_usage_pieces(context)])
-        parts = [f"## {context.command_path}", f"```\n{usage}\n```", *_help(command.help or "")]
-        options = []
+        options, common = [], []
         for parameter in command.get_params(context):
             record = parameter.get_help_record(context)
             if record and "--help" not in parameter.opts and isinstance(parameter, click.Option):
-                options.append([f"`{record[0]}`", record[1]])
+                flags, meaning = record
+                if meaning.startswith(_COMMON_OPTIONS.get(flags, ())):
+                    common.append(f"[{flags.replace(', --dir', '')}]")
+                else:
+                    options.append([f"`{flags}`", meaning])
+        pieces = [each for each in command.collect_usage_pieces(context) if options or each != "[OPTIONS]"]
+        usage = " ".join([context.command_path, *common, *pieces])
+        parts = [f"## {context.command_path}", f"```\n{usage}\n```", *_help(command.help or "")]
         if options:
             parts.append(_table(["option", "meaning"], options))
         if isinstance(command, click.Group):
