@@ -287,3 +287,24 @@ def test_state_and_blocks_that_cometbft_does_not_have_come_from_peers(new_node: 
         assert (await fallen.anew().start()).height == 61
 
     run(test)
+
+
+def test_node_that_has_just_joined_needs_no_peer_after_a_kill(new_node: Callable[..., Node]) -> None:
+    """The backup of a running node is such a kill, and all nodes of a restored network have the same chain."""
+
+    async def test() -> None:
+        node = new_node("path")
+        await node.start_geth()
+        await node.execution.start()
+        await node.make(170)
+        await node.execution.adopt(node.execution.head.hash)
+        node.decided.clear()
+        await node.make(3)
+        for _ in range(2):
+            await node.lose_last_blocks()
+            assert await node.head() < 50
+            assert (await node.anew().start()).height == 170
+            await node.replay(171, node.height)
+            await node.step()
+
+    run(test)

@@ -203,6 +203,7 @@ def test_founders_mark_prevents_a_second_ledger(tmp_path):
         bank = ledger.networks[0]
         shutil.rmtree(bank.node(1))
         (bank.path / "genesis.json").unlink()
-        quorumkit("up", bank.path, "--timeout", "1")
-        eventually(lambda: "data_lost" in quorumkit("status", bank.path, "--json").out, "the problem", pause=0.5)
+        refused = quorumkit("up", bank.path)
+        assert refused.code and "its data is lost" in refused.err and "not complete" not in refused.err
+        assert "data_lost" in quorumkit("status", bank.path, "--json").out
         assert not (bank.node(1) / "genesis.json").exists()

@@ -129,6 +129,20 @@ class FakeGeth:
     def txpool_inspect(self) -> dict[str, Any]:
         return {"pending": {"0xa": dict.fromkeys(map(str, range(self.pool)), "a transfer")}, "queued": {}}
 
+    def debug_getRawBlock(self, number: str) -> str:
+        return self.chain[int(number, 16)]  # the hash stands for the block
+
+    def admin_importChain(self, path: str) -> bool:
+        content = Path(path).read_bytes()
+        for name in ("0x" + content[at : at + 32].hex() for at in range(0, len(content), 32)):
+            if (block := self._elsewhere.get(name)) and block["parentHash"] == self.head_hash:
+                self.known[name] = block
+                self.chain.append(name)
+                self.head += 1
+            elif name not in self.known:
+                raise Refusal(-32000, "failed to insert: unknown ancestor")
+        return True
+
     def debug_setHead(self, number: str) -> None:
         self.head = int(number, 16)
         del self.chain[self.head + 1 :]

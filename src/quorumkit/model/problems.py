@@ -123,7 +123,8 @@ OF_THE_NODE: Mapping[str, Kind] = {
     "backups_not_deleted": Kind("it cannot delete its old backups", warning=True, checklist="backups"),
     "data_lost": Kind(
         "a founder has [founded its network before](../how-to/start-at-boot.md), and its directory is empty: restore "
-        "its backup"
+        "its backup",
+        fails_up=True,
     ),
     "founding_unknown": Kind("a founder cannot read the mark that says so, and waits"),
     "founding_unmarked": Kind("a founder has no such mark, and would found a second ledger", warning=True),

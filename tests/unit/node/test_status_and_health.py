@@ -19,6 +19,7 @@ from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NodeError, WaitTimeoutError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import IDLE_PERIOD, NodeStatus, State
+from quorumkit.model.problems import Problem
 from quorumkit.node.http_api import HealthServer
 from quorumkit.node.state import RunningState
 from quorumkit.operations.checks.check import violations_in
@@ -195,6 +196,13 @@ async def test_waiting_ends_at_once_when_a_node_cannot_run() -> None:
     with pytest.raises(NodeError, match="node2: no such file") as caught:
         await wait([status(1), status(2, "failed", error="no such file")])
     assert "quorumkit logs node2" in (caught.value.hint or "")
+
+
+async def test_waiting_ends_at_once_when_a_founder_has_lost_its_data() -> None:
+    lost = status(1, "exchanging", problems=[Problem("data_lost", "its data is lost", "restore its backup")])
+    with pytest.raises(NodeError, match="node1: its data is lost") as caught:
+        await wait([lost])
+    assert caught.value.hint == "restore its backup"
 
 
 async def test_restarting_node_is_waited_for() -> None:

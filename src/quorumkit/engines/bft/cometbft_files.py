@@ -191,6 +191,8 @@ KEYS = ConsensusKeys()
 # blocks), or ahead of it (CometBFT's databases are an older copy).
 
 
+EARLIER_BLOCKS: Final = Path("cometbft/data/earlier-blocks")
+"""See `bridge/earlier_blocks.py`."""
 COMMITTED_FILE: Final = Path("cometbft/data/committed.json")
 """Path below the node's directory."""
 COPIED_AT: Final = Path("data/geth/chaindata/copied-at.json")

@@ -69,7 +69,7 @@ if TYPE_CHECKING:
 
 
 _STORE = Path("cometbft/data")
-_DECIDED = ("blockstore.db", "state.db", "evidence.db", "committed.json")
+_DECIDED = ("blockstore.db", "state.db", "evidence.db", "committed.json", "earlier-blocks")
 """Databases in CometBFT's store that are the same on every node."""
 _STATE_JOURNAL = Path("data/geth/triedb")
 _CLIENT_CHAIN = (Path("data/geth/chaindata"), _STATE_JOURNAL, GENESIS_MARKER)

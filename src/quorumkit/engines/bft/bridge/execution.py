@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from quorumkit.engines.bft.bridge.block_size import BlockSize, go_memory_limit
+from quorumkit.engines.bft.bridge.earlier_blocks import EarlierBlocks
 from quorumkit.engines.bft.bridge.engine_api import (
     ACCESS_LIST,
     BEACON_ROOT,
@@ -44,7 +45,7 @@ from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import usable_pending
 from quorumkit.engines.bft.bridge.recovery import BlockStore, activate_head, check_geth, first_head, is_ahead, restore
 from quorumkit.engines.bft.bridge.state_sync import PROVABLE_AFTER, Newer, fetch_state, no_newer
-from quorumkit.engines.bft.cometbft_files import CommittedFile
+from quorumkit.engines.bft.cometbft_files import EARLIER_BLOCKS, CommittedFile
 from quorumkit.engines.bft.validators.validator_contract import may_have_updates, updates_filter, validator_updates
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting
@@ -91,6 +92,7 @@ class Execution:
         self._ipc = ipc
         self._store = store
         self._remembered = CommittedFile(remembered)
+        self._earlier = EarlierBlocks(remembered.with_name(EARLIER_BLOCKS.name), log)
         self._log = log
         self._free_gas = free_gas
         self._geth: Geth | None = None
@@ -379,6 +381,7 @@ class Execution:
         head = await self._query(lambda geth: fetch_state(geth, block_hash, self._newer, timeout=timeout, every=every))
         self._remembered.commit(head.height, head.hash, base=head.height + 1)
         self._head = head
+        await self._query(self._keep_earlier_blocks)
         if self._forks:
             self._forks.committed(None)
         await self._read_fork_time()
@@ -490,6 +493,7 @@ class Execution:
         try:
             if self._forks:
                 await self._forks.start(geth)
+            await self._give_earlier_blocks(geth)
             head = await first_head(
                 geth, remembered.last, nothing_yet=remembered.is_first, log=self._log, start_height=self._start_height
             )
@@ -500,12 +504,22 @@ class Execution:
             remembered.commit(self._start_height, head.hash, base=self._start_height + 1)
         if remembered.last is not None and remembered.last.height == self._start_height:
             self._orphaned_head = await geth.head()
+        await self._keep_earlier_blocks(geth)
         return head
+
+    async def _keep_earlier_blocks(self, geth: Geth) -> None:
+        if last := self._remembered.last:
+            await self._earlier.keep(geth, last, start_height=self._start_height)
+
+    async def _give_earlier_blocks(self, geth: Geth) -> None:
+        if (last := self._remembered.last) and not self._remembered.is_first:
+            await self._earlier.give_back(geth, last)
 
     async def _restore_after_restart(self, geth: Geth) -> None:
         """Restores geth after it restarted while consensus continued."""
         await activate_head(geth)
         try:
+            await self._give_earlier_blocks(geth)
             await self._restore(geth)
         except RpcError as error:
             raise _permanent_error(error) from None

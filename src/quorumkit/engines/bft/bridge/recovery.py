@@ -34,6 +34,7 @@ from quorumkit.engines.bft.cometbft_files import (
 )
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting, result_of
+from quorumkit.model.stores import ANY_NODE, repair_command
 from quorumkit.util.reporting import LogFunction
 
 if TYPE_CHECKING:
@@ -169,8 +170,8 @@ async def _from_others(geth: Geth, head: Head, last: Committed, log: LogFunction
         raise ExecutionError(
             f"geth is at block {head.number} (consensus height {head.height}), CometBFT has the blocks from"
             f" height {last.base} on, and no peer has the blocks in between",
-            hint="start its peers; or, if they lack these blocks too, let the node join again: move"
-            " data/geth/chaindata and cometbft/data away",
+            hint="start its peers; or, if they lack these blocks too, let the node join again: "
+            + repair_command(ANY_NODE, "chain", "consensus"),
         )
     return await _not_above(geth, head, last.height)
 

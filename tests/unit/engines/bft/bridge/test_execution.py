@@ -259,6 +259,7 @@ async def test_blocks_that_cometbft_dropped_come_from_peers(tmp_path: Path, monk
         assert (await node.anew().start()).number == 10
 
         monkeypatch.setattr(recovery, "_PATIENCE_BELOW_BASE", 0.1)
+        (tmp_path / "earlier-blocks").write_text("damaged")
         node.geth.peers_have = set()
         node.geth.fall_back(2)
         with pytest.raises(ExecutionError, match="has the blocks from height 8 on") as caught:
@@ -369,6 +370,24 @@ async def test_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -> 
         remembered = CommittedFile(tmp_path / "committed.json")
         assert not remembered.is_empty
         assert (remembered.last.height, remembered.last.hash, remembered.last.base) == (31, target, 31)
+
+
+async def test_blocks_before_the_snapshot_are_kept_while_geth_may_lose_them(tmp_path, monkeypatch):
+    monkeypatch.setattr("quorumkit.engines.bft.bridge.earlier_blocks._AT_RISK", 8)
+    async with running_node(tmp_path, blocks=12) as node:
+        await node.execution.adopt(node.geth.head_hash)
+        node.store.decided.clear()
+        node.geth.fall_back(5)
+        assert (await node.anew().start()).number == 12
+
+        await node.make(1)
+        await node.geth.stop()
+        node.geth.fall_back(6)
+        await node.geth.start()
+        await node.make(8)
+
+        assert (await node.anew().start()).number == 21
+        assert not (tmp_path / "earlier-blocks").exists()
 
 
 async def test_joining_node_gives_geth_newer_sync_targets(tmp_path: Path) -> None:
