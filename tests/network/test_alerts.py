@@ -17,7 +17,7 @@ from quorumkit.faults.linux import shift_clock
 from quorumkit.node.disk import SIZES
 from support import cells
 from support.certificates import authority, certify
-from support.members import edit_spec, own_status, running_members, send
+from support.members import edit_spec, own_status, running_members, send, waiting_for
 from support.monitoring import codes_of, monitored, needs_prometheus
 from support.networks import eventually, kill_all, quorumkit, supervisors_of
 from support.settings import RECIPIENT
@@ -147,19 +147,19 @@ def only_copy_of_a_payload_is_lost(bank, insurer, monitor) -> None:
     contract = shared_contract(bank, insurer)
     copy = copy_of(insurer)
     send(bank, [insurer], to=contract, data=cells.call("write", 1))
-    with monitor.raises("QuorumkitPrivateContractStopped"):
+    with monitor.raises("QuorumkitProblem"):
         insurer.down()
         bank.down()
         put_back(insurer, copy)
         for file in bank.node(1).glob("tm/payloads.sqlite*"):
             file.unlink()
+        shutil.rmtree(bank.node(1) / "data/private")
         start(bank)
         insurer.up()
-    for number, member in ((2, insurer), (1, bank)):
-        member.down()
-        shutil.rmtree(member.node(number) / "data/private")
-    start(bank)
-    insurer.up()
+    assert "group_held" in codes_of(insurer)
+    decision = waiting_for(insurer, "void-")
+    insurer.on_node("votes approve", decision, code=3)
+    bank.on_node("votes approve", waiting_for(bank, decision))
 
 
 def chain_is_idle(bank, insurer, monitor) -> None:

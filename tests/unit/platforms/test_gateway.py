@@ -237,7 +237,7 @@ def test_haproxy_is_located_before_anything_starts(tmp_path: Path, monkeypatch: 
     assert 'check port "${QUORUMKIT_HEALTH_PORT}"' in (directory.path / CONFIG).read_text()
     with socket.create_server(("127.0.0.1", port)), pytest.raises(PortError, match=f"ports.gateway: port {port} is"):
         platform.endpoints([None, None])
-    monkeypatch.setattr("quorumkit.platforms.processes.installer_of", lambda *_: _Installer())
+    monkeypatch.setattr("quorumkit.platforms.processes.installer_for", lambda *_: _Installer())
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(RuntimeUnavailableError, match="haproxy is not on PATH"):
         platform.install(silent)
