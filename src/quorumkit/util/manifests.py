@@ -37,6 +37,8 @@ def _state(folder: Path) -> dict[Path, int]:
 def _damage(folder: Path, max_size: int) -> str | None:
     if markers := sorted(folder.glob("marker.manifest.*")):
         name = markers[-1].suffix[1:]
+        if not any(folder.glob("marker.format-version.*")):
+            return "its file marker.format-version is missing"
     elif (folder / "CURRENT").exists():
         name = (folder / "CURRENT").read_text("ascii", "replace").strip()
     else:
