@@ -113,7 +113,9 @@ class Exchange:
         Raises:
             UsageError: a setting is wrong.
         """
-        if locked := ExchangeStore(directory).locked_nodes():
+        if not (locked := ExchangeStore(directory).locked_nodes()):
+            ExchangeStore(directory).read_lock()  # names a damaged lock, which would make the settings look wrong
+        if locked:
             settings = settings.as_agreed(locked)
         elif settings.link_port and settings.spec.nodes.total > 1:
             raise UsageError(

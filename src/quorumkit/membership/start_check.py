@@ -28,6 +28,7 @@ from quorumkit.model.seal import check_still_opens, is_open, read_seal
 from quorumkit.model.stores import ANY_NODE, DAMAGE_FOUND, HISTORY, PRIVATE_HISTORY, repair_command
 from quorumkit.node.prepare import must_create_chain, read_genesis
 from quorumkit.node.rotation import read_rotation
+from quorumkit.util.files import is_whole_secret
 from quorumkit.util.manifests import database_damage
 from quorumkit.util.reporting import one_line
 
@@ -107,7 +108,7 @@ def _check_members(directory: Path, record: NodeRecord) -> None:
     store.read_members(Membership(lock, validators=len(founders)), latest=sys.maxsize)
     store.read_new_keys()
     store.read_denied()
-    if joined and not store.secret_path.stat().st_size:
+    if joined and not is_whole_secret(store.secret_path):
         raise _lost(store.secret_path)
 
 

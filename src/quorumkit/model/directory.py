@@ -183,6 +183,7 @@ class NetworkDirectory:
         """Raises:
         NotANetworkError: the directory has no spec.
         """
+        self.check_spec_is_not_lost()
         if not self.exists():
             problem = "no such directory" if not self.path.exists() else f"no {SPEC_NAME} in it"
             raise NotANetworkError(
@@ -190,6 +191,13 @@ class NetworkDirectory:
                 hint=f"create one with `quorumkit init {self.path} -n 5`, or name another directory",
             )
         return read_spec(self.spec, self.made_with)
+
+    def check_spec_is_not_lost(self) -> None:
+        """Keeps the operator of an existing network from the advice to create one."""
+        if (self.exists() and self.spec.stat().st_size) or not self.genesis.exists() or not self.nodes.is_dir():
+            return
+        kind, state = (SpecError, "empty") if self.exists() else (NotANetworkError, "missing")
+        raise kind(f"{self.spec}: {state}, although the network has nodes", hint="restore it from a backup")
 
     def made_with(self) -> dict[str, str]:
         """The settings that the network was created with and whose defaults later releases changed: see
@@ -370,6 +378,7 @@ def locked(directory: NetworkDirectory) -> Iterator[None]:
         )
         # Checks again, as another command may have created the network in between; it writes the spec first.
         if foreign and not directory.exists():
+            directory.check_spec_is_not_lost()
             raise NotANetworkError(
                 f"{path}: not a network, and not empty ({', '.join(foreign[:3])}{' …' if len(foreign) > 3 else ''})",
                 hint="choose a new or empty directory",

@@ -6,6 +6,7 @@ import contextlib
 from dataclasses import dataclass
 from pathlib import Path
 
+from quorumkit.errors import CorruptFileError
 from quorumkit.model.network import Network, Node, NodeEndpoints, node_name
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import NodeRecord, PeerRecord
@@ -64,7 +65,7 @@ class MemberNetwork(Network):
     def of(cls, spec: NetworkSpec, record: NodeRecord, node: Path) -> MemberNetwork:
         """Reads the plan from the record and the genesis in the directory `node`."""
         genesis = {}
-        with contextlib.suppress(FileNotFoundError):
+        with contextlib.suppress(FileNotFoundError, CorruptFileError):  # the node writes it again at its start
             genesis = read_json(node / "genesis.json", what="genesis")
         return cls(spec, (record.node,), genesis, (), aliases=record.aliases, peers=tuple(map(_as_node, record.peers)))
 

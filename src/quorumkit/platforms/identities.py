@@ -11,7 +11,7 @@ from quorumkit.model.directory import NetworkDirectory, read_genesis_validators,
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.util.addresses import Enode
-from quorumkit.util.files import SECRET_MODE, write_atomic
+from quorumkit.util.files import SECRET_MODE, is_whole_secret, write_atomic
 
 JOIN_SECRET = "join-secret"  # noqa: S105 - a file name
 
@@ -26,23 +26,19 @@ def ensure_join_secret(directory: Path) -> Path:
 
 
 def keep_join_secret(directory: NetworkDirectory) -> None:
-    """Puts a member's join secret back, if it is lost and its node has a copy. The others would refuse a new one.
+    """Mends a member's join secret and its invited node's copy from each other. The others would refuse a new one.
 
     Raises:
         CorruptFileError: it is lost, and there is no copy.
     """
     path = directory.path / JOIN_SECRET
-    if _is_whole(path):
-        return
-    copy = next(filter(_is_whole, directory.nodes.glob(f"*/exchange/{JOIN_SECRET}")), None)
-    if copy is None:
+    copies = [path, *(each.with_name(JOIN_SECRET) for each in directory.nodes.glob("*/exchange/joined.json"))]
+    whole = next(filter(is_whole_secret, copies), None)
+    if whole is None:
         raise CorruptFileError(f"{path}: missing or damaged", hint="copy it from another member, or restore a backup")
-    write_atomic(path, copy.read_bytes(), mode=SECRET_MODE)
-
-
-def _is_whole(secret: Path) -> bool:
-    """A secret that was saved as UTF-16 has single zeros."""
-    return secret.is_file() and bool(content := secret.read_bytes()) and bytes(4) not in content
+    for copy in copies:
+        if not is_whole_secret(copy):
+            write_atomic(copy, whole.read_bytes(), mode=SECRET_MODE)
 
 
 def check_network_files(directory: NetworkDirectory) -> None:

@@ -135,6 +135,11 @@ def read_json(path: Path, *, what: str, hint: str | None = None) -> Any:
         raise CorruptFileError(f"{path}: not a valid {what} ({error})", hint=hint) from error
 
 
+def is_whole_secret(path: Path) -> bool:
+    """Whether a file has content, and no run of zeros. A secret that was saved as UTF-16 has single zeros."""
+    return path.is_file() and bool(content := path.read_bytes()) and bytes(4) not in content
+
+
 def sha256_of(path: Path) -> str:
     """A file's SHA-256 digest in hex."""
     import hashlib

@@ -45,6 +45,10 @@ def _damage(folder: Path, max_size: int) -> str | None:
         return "its file CURRENT is missing" if any(folder.glob("*.l[do][bg]")) else None
     if not re.fullmatch(r"MANIFEST-\d+", name) or not (folder / name).is_file():
         return "its manifest is missing"
+    return _by_manifest(folder, name, max_size)
+
+
+def _by_manifest(folder: Path, name: str, max_size: int) -> str | None:
     if (folder / name).stat().st_size > max_size:
         return None
     try:

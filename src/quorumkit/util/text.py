@@ -38,6 +38,8 @@ def decode_text(content: bytes, source: object) -> str:
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         raise UnreadableTextError(f"{source}: line {line} is not UTF-8 text", hint="save it as UTF-8") from None
+    if "\0" * 4 in text:
+        raise UnreadableTextError(f"{source}: not text, or damaged", hint="check the path, or restore it from a backup")
     if "\0" in text:
         raise UnreadableTextError(f"{source}: not text, or UTF-16 without a byte-order mark", hint="save it as UTF-8")
     return text.replace("\r\n", "\n").replace("\r", "\n")

@@ -1,9 +1,9 @@
-"""A founder's chain id, and a member's join secret."""
+"""A founder's chain id, and the lost files of a member's directory."""
 
 import pytest
 from click.testing import CliRunner
 
-from quorumkit.cli.main import cli
+from quorumkit.cli.main import cli, run
 from quorumkit.errors import CorruptFileError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.platforms.identities import keep_join_secret
@@ -23,6 +23,21 @@ def test_lost_join_secret_is_never_a_new_one(tmp_path):
     with pytest.raises(CorruptFileError, match="missing or damaged"):
         keep_join_secret(NetworkDirectory(tmp_path))
     (tmp_path / "nodes/node2/exchange").mkdir(parents=True)
-    (tmp_path / "nodes/node2/exchange/join-secret").write_text("the members' secret")
+    (tmp_path / "nodes/node2/exchange/joined.json").touch()
+    (copy := tmp_path / "nodes/node2/exchange/join-secret").write_text("the members' secret")
     keep_join_secret(NetworkDirectory(tmp_path))
     assert (tmp_path / "join-secret").read_text() == "the members' secret"
+    copy.write_bytes(b"the \0\0\0\0ers' secret")
+    keep_join_secret(NetworkDirectory(tmp_path))
+    assert copy.read_text() == "the members' secret"
+
+
+@pytest.mark.parametrize("command", ["init", "status"])
+@pytest.mark.parametrize("content", [None, b"", b"name\0\0\0\0nk"])
+def test_lost_spec_calls_for_the_backup_and_not_for_a_new_network(tmp_path, capsys, command, content):
+    (tmp_path / "nodes").mkdir()
+    (tmp_path / "genesis.json").touch()
+    if content is not None:
+        (tmp_path / "quorumkit.yaml").write_bytes(content)
+    assert run([command, str(tmp_path)]) == 2
+    assert "restore it from a backup" in capsys.readouterr().err

@@ -52,6 +52,7 @@ def test_text_is_the_same_in_any_encoding(tmp_path: Path, save: Save) -> None:
     [
         ("one\nGrüße".encode("cp1252"), "words: line 2 is not UTF-8 text"),
         ("words".encode("utf-16-le"), "words: not text, or UTF-16 without a byte-order mark"),
+        (b"wo\0\0\0\0s", "words: not text, or damaged"),
         (codecs.BOM_UTF16_LE + b"abc", "words: line 1 is not UTF-8 text"),
         (b"x" * 11, "words: more than 10 bytes"),
     ],
