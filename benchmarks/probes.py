@@ -27,7 +27,8 @@ from quorumkit.node.prepare import companion_parts
 
 
 def main() -> None:
-    arguments = options(__doc__, rounds=100).parse_args()
+    parser = options(__doc__, rounds=100)
+    arguments = parser.parse_args()
     seconds = 1 if arguments.quick else 30
     with running_network("bft", "transaction_manager: {}", validators=1, observers=1) as directory:
         for kind, rate in (("erc20", "500"), ("private", "200")):

@@ -222,6 +222,7 @@ def test_single_nodes_start_from_the_public_part_of_a_long_chain(
     CommittedFile(bank.node("node4") / COMMITTED_FILE).commit(5000, "0x" + "0" * 64)
     (bank.node("node4") / "data/genesis.sha256").write_text(sha256_of(bank.genesis))
     (bank.node("node4") / CHAIN / "marker.manifest.000001.MANIFEST-000001").touch()
+    (bank.node("node4") / CHAIN / "marker.format-version.000001.016").touch()
     (bank.node("node4") / CHAIN / "MANIFEST-000001").write_bytes(bytes(6) + b"\x01")  # one empty record
     made = backed_up(bank, FakePlatform(bank.load()))
     shutil.rmtree(bank.node("node1"))
