@@ -62,4 +62,4 @@ def test_every_benchmark_has_the_common_options() -> None:
     assert len(NAMES) >= 7
     for name in NAMES:
         text = (measuring.ROOT / f"benchmarks/{name}.py").read_text(encoding="utf-8")
-        assert "parser = options(__doc__" in text and "rounds_of(arguments)" in text and "Table(" in text, name
+        assert "= options(__doc__" in text and "rounds_of(arguments)" in text and "Table(" in text, name
