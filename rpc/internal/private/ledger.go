@@ -42,6 +42,9 @@ type ledger struct {
 const maxDecodedBlocks = 8
 
 func openLedger(path string, secret []byte) (*ledger, error) {
+	if err := checkManifest(path); err != nil {
+		return nil, err
+	}
 	store, err := openStore(path, secret, stateCache)
 	if err != nil {
 		return nil, err

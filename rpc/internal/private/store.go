@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"os"
 	"slices"
@@ -146,6 +147,19 @@ func openStore(directory string, secret []byte, cacheSize int64) (*store, error)
 		return nil, fmt.Errorf("%s: %w", directory, err)
 	}
 	return &store{db}, nil
+}
+
+// checkManifest refuses a store that has lost the marker of its manifest. Pebble would take it for a new one, drop its
+// tables, and replay its log, which gives a state that never existed.
+func checkManifest(directory string) error {
+	has := func(pattern string) bool {
+		found, _ := fs.Glob(os.DirFS(directory), pattern) // only a wrong pattern is an error
+		return len(found) > 0
+	}
+	if has("*.sst") && !has("marker.manifest.*") {
+		return fmt.Errorf("%s: its file marker.manifest is missing", directory)
+	}
+	return nil
 }
 
 // quiet is a logger for Pebble, whose default logger writes each flush to standard error.

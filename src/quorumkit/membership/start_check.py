@@ -134,9 +134,10 @@ def _check_history(directory: Path) -> None:
 
 
 def _check_database(directory: Path, database: Path, record: NodeRecord, *, thorough: bool) -> None:
+    max_size = sys.maxsize if thorough else _SHORT_MANIFEST
     if (directory / database / "ENCRYPTED").exists():
-        return
-    if damage := database_damage(directory / database, max_size=sys.maxsize if thorough else _SHORT_MANIFEST):
+        max_size = 0  # only the names of its files can be read
+    if damage := database_damage(directory / database, max_size=max_size):
         store = storage_of(record).store_of(database)
         hint = repair_command(ANY_NODE, store.name) if store else _RESTORE
         raise CorruptFileError(f"{directory / database}: {damage}", hint=hint)

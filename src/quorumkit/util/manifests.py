@@ -1,4 +1,4 @@
-"""Finds lost files of a LevelDB or Pebble database, from its manifest alone.
+"""Finds lost files of a LevelDB or Pebble database, from its manifest alone, and of geth's freezers in it.
 
 The formats are in LevelDB's doc/log_format.md and Pebble's internal/manifest/version_edit.go. A manifest with a field
 that is unknown here counts as whole, so that a newer client still gets its backups.
@@ -18,6 +18,8 @@ _LOG, _DELETED, _NEW, _WITH_EXTRAS = 2, 6, (7, 100, 103), 103
 _FIELDS = {1: "b", 2: "n", 3: "n", 4: "n", 5: "nb", 6: "nn", 7: "nnnbb", 9: "n", 100: "nnnbbnn", 103: "nnnbbnn"}
 """The values that follow each tag: numbers, and bytes with their length."""
 _END_OF_EXTRAS, _PLAIN_EXTRAS = 1, (2, 6)
+_FREEZER_META = re.compile(rb"[\xc2-\xf7][^\0]{2}|\Z")
+"""An RLP list that begins with a version and a number (core/rawdb/freezer_meta.go). geth fills an empty file."""
 
 
 def database_damage(folder: Path, *, max_size: int) -> str | None:
@@ -25,7 +27,7 @@ def database_damage(folder: Path, *, max_size: int) -> str | None:
     manifest of over `max_size` bytes is not read."""
     with contextlib.suppress(FileNotFoundError, NotADirectoryError):
         before = _state(folder)
-        if (damage := _damage(folder, max_size)) and _state(folder) == before:
+        if (damage := _damage(folder, max_size) or _freezer_damage(folder)) and _state(folder) == before:
             return damage
     return None
 
@@ -46,6 +48,16 @@ def _damage(folder: Path, max_size: int) -> str | None:
     if not re.fullmatch(r"MANIFEST-\d+", name) or not (folder / name).is_file():
         return "its manifest is missing"
     return _by_manifest(folder, name, max_size)
+
+
+def _freezer_damage(folder: Path) -> str | None:
+    """geth reads a table's `.meta` only at its start. The probes of old blocks read the other files."""
+    for freezer in filter(Path.is_dir, (folder / "ancient/chain", folder / "ancient/state")):
+        kinds = {re.sub(r"(\.\d+)?\.[cr](idx|dat)$", r".\2", path.name) for path in freezer.iterdir()}
+        for meta in freezer.glob("*.meta"):
+            if not _FREEZER_META.match(meta.read_bytes()) or {f"{meta.stem}.idx", f"{meta.stem}.dat"} - kinds:
+                return f"its table ancient/{freezer.name}/{meta.stem} is damaged"
+    return None
 
 
 def _by_manifest(folder: Path, name: str, max_size: int) -> str | None:

@@ -92,6 +92,9 @@ def test_damage_to_sealed_keys_is_found(node, tmp_path):
         with pytest.raises(QuorumkitError):
             check_start(node)
         path.write_text(text)
+    (node / "data/private/marker.manifest.000001.MANIFEST-000001").touch()
+    with pytest.raises(CorruptFileError, match="format-version is missing"):
+        check_start(node)
 
 
 @pytest.mark.parametrize("name", ["tm/tm.key", "tm/payloads.sqlite"])

@@ -29,10 +29,14 @@ def test_each_lost_table_manifest_and_log_is_found(tmp_path, network):
             path.unlink()
             found.add(database_damage(folder, max_size=1 << 20))
             path.write_bytes(content)
-        for marker in [*folder.glob("marker.*")]:
-            marker.unlink()
+        for meta in folder.glob("ancient/*/*.meta"):
+            meta.write_bytes((content := meta.read_bytes())[:1] + bytes(2) + content[3:])
             found.add(database_damage(folder, max_size=1 << 20))
-            marker.touch()
+            meta.write_bytes(content)
+        for path in [*folder.glob("marker.*"), *folder.glob("ancient/*/bodies.*c???")]:
+            path.unlink()
+            found.add(database_damage(folder, max_size=1 << 20))
+            path.touch()
         manifest.write_bytes(manifest.read_bytes() + b"\x01\x02\x03\x04\x50\x00\x01\x02")
         assert database_damage(folder, max_size=1 << 20) is None, "a crash leaves half a record"
         for log in folder.glob("*.log"):
