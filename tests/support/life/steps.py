@@ -199,6 +199,7 @@ class Life:
     def restore(self, name, number):
         operator = self._operators[name]
         self._lose_disk(name)
+        self.model.lose_only_copies(name)
         operator.run(f"restore {operator.folder}/backups-{number} {operator.network.path}")
         edit_spec(operator.network, "member", host=operator.host)
         self._start(operator)
