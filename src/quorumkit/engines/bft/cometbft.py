@@ -259,6 +259,8 @@ class VotingPause:
     text: str
     halts: bool = False
     """Whether blocks cannot continue without the operator."""
+    may_pass: bool = False
+    """Whether it counts only once the height is overdue, as a peer may end it at any moment."""
 
 
 FindPause = Callable[["NodeRecord", int], Awaitable[VotingPause | None]]
@@ -335,7 +337,7 @@ class Progress:
         if self._is_behind:
             has = await self._fetched() if self._fetched else {}
             trouble: str | None = self._fetching.look(has, height=status.height, now=time.monotonic())
-        elif status.power and self._find_pause and (pause := await self._find_pause(self._record, status.height)):
+        elif pause := await self._pause(status, seconds):
             trouble, halted = pause.text, pause.halts
         else:
             trouble = waits_for if self._is_stalled(seconds) else None
@@ -346,6 +348,10 @@ class Progress:
         )
         self._report.on_consensus_status(self._standing)
         self.is_known.set()
+
+    async def _pause(self, status: CometStatus, seconds: float) -> VotingPause | None:
+        pause = await self._find_pause(self._record, status.height) if status.power and self._find_pause else None
+        return None if pause and pause.may_pass and not self._is_overdue(seconds) else pause
 
     async def _deciding_round(self, height: int) -> int:
         with contextlib.suppress(RpcError), expecting("CometBFT: commit"):  # a node that joins lacks old heights
@@ -394,7 +400,10 @@ class Progress:
 
     def _is_stalled(self, seconds: float) -> bool:
         """Returns whether the chain is stalled. If the chain can sleep, only CometBFT knows that a block is due."""
-        return self._report.is_stalled or seconds > HEIGHT_TIMEOUT + 5.0 * self._record.consensus.period
+        return self._report.is_stalled or self._is_overdue(seconds)
+
+    def _is_overdue(self, seconds: float) -> bool:
+        return seconds > HEIGHT_TIMEOUT + 5.0 * self._record.consensus.period
 
     def _publish(self, state: RoundState, seconds: float, waits_for: str | None) -> None:
         publish = self._report.publish

@@ -37,29 +37,44 @@ async def resume_validators(
     """
     progress("waiting for the nodes")
     await nodes.until(_have_started, timeout=_SETTLE_TIMEOUT)
-    resumed, statuses = [], await nodes.status()
-    if not force:
-        check_halt_is_real(statuses)
-    for name in [status.name for status in statuses if status.figures.get(HALTED)]:
-        progress(f"{name}: checking that all validators answer and none is ahead")
-        try:
-            height = await nodes.at(name).resume_voting(force=force, dry_run=dry_run)
-        except RpcError as error:
-            raise NodeError(
-                error.message,
-                hint="start all validators, or restore a backup. --force skips the checks, and can split the chain",
-            ) from None
-        if height is not None:
-            resumed.append(Resumed(name, height))
-    if resumed and not dry_run:
+    resumed: list[Resumed] = []
+    asked: set[str] = set()
+
+    def next_ones(statuses: Sequence[NodeStatus]) -> list[str]:
+        """A validator that has lost a vote may notice that later than the others."""
+        return [status.name for status in statuses if status.figures.get(HALTED) and status.name not in asked]
+
+    def is_over(statuses: Sequence[NodeStatus]) -> bool:
+        return bool(next_ones(statuses)) or _continue(statuses, {each.node for each in resumed})
+
+    while names := next_ones(statuses := await nodes.status()):
+        if not force:
+            check_halt_is_real(statuses)
+        asked.update(names)
+        for name in names:
+            progress(f"{name}: checking that all validators answer and none is ahead")
+            resumed += await _resume(nodes, name, force=force, dry_run=dry_run)
+        if dry_run or not resumed:
+            break
         progress("waiting for blocks")
-        names = {each.node for each in resumed}
-        if not await nodes.until(lambda statuses: _continue(statuses, names), timeout=SYNC_TIMEOUT):
+        if not await nodes.until(is_over, timeout=SYNC_TIMEOUT):
+            who = ", ".join(sorted(each.node for each in resumed))
             raise WaitTimeoutError(
-                f"{', '.join(sorted(names))} may vote again, but blocks have not continued after {SYNC_TIMEOUT:g} s",
+                f"{who} may vote again, but blocks have not continued after {SYNC_TIMEOUT:g} s",
                 hint="see `quorumkit status`; if other operators run validators, they may have to run this command too",
             )
     return resumed
+
+
+async def _resume(nodes: Nodes, name: str, *, force: bool, dry_run: bool) -> list[Resumed]:
+    try:
+        height = await nodes.at(name).resume_voting(force=force, dry_run=dry_run)
+    except RpcError as error:
+        raise NodeError(
+            error.message,
+            hint="start all validators, or restore a backup. --force skips the checks, and can split the chain",
+        ) from None
+    return [] if height is None else [Resumed(name, height)]
 
 
 def _have_started(statuses: Sequence[NodeStatus]) -> bool:

@@ -45,6 +45,15 @@ def test_only_as_many_validators_resume_as_needed(halted: FakePlatform, capsys: 
     assert "no validator here halts the chain" in printed(capsys)
 
 
+def test_validator_that_reports_the_halt_later_resumes_too(halted: FakePlatform, capsys: Capture) -> None:
+    def resume_voting(name: str, *_: object) -> int:
+        halted.figures = {"node3": {HALTED: 9}} if name == "node2" else {}
+        return 9
+
+    halted.figures, halted.answers["node_resume_voting"] = {"node2": {HALTED: 9}}, resume_voting
+    assert printed(capsys) == "node2, node3: voting again from height 9 on\n"
+
+
 def test_dry_run_names_all_validators_that_halt_the_chain(halted: FakePlatform, capsys: Capture) -> None:
     assert printed(capsys, "--dry-run") == "node2, node3: may vote again from height 9 on\n"
     assert json.loads(printed(capsys, "--json", "--force"))["resumed"] == [{"node": "node2", "height": 9}]

@@ -32,6 +32,7 @@ from quorumkit.engines.bft.cometbft_files import (
 from quorumkit.engines.bft.light.light_client import Ask, Height, ask_by_http, heights_of
 from quorumkit.engines.bft.light.status_proof import StatusProofs, heights_heard
 from quorumkit.engines.bft.recovered_chain import consensus_genesis_of, start_height
+from quorumkit.engines.bft.recovery.lost_votes import has_lost_vote
 from quorumkit.engines.bft.recovery.recovery_plans import lacks_recovery
 from quorumkit.engines.bft.recovery.signing_height import last_signed
 from quorumkit.errors import NodeError, RpcError
@@ -142,8 +143,14 @@ async def voting_pause(directory: Path, record: NodeRecord, height: int) -> Voti
     """
     skipped = skips_up_to(directory)
     if skipped <= max(height, start_height(directory)):
+        if await has_lost_vote(directory, record, max(height, start_height(directory)) + 1):
+            return _without_its_vote(await survey(directory, record))
         forget_unknown_members(directory)  # only those count that appear while the node may not vote
         return await _record_ahead(directory, record, height)
+    return await _while_skipping(directory, record, skipped)
+
+
+async def _while_skipping(directory: Path, record: NodeRecord, skipped: int) -> VotingPause | None:
     found = await survey(directory, record)
     if found.is_behind:  # its validators are those of an old block, and say nothing about the next one
         return VotingPause("fetching blocks from other nodes")
@@ -156,6 +163,16 @@ async def voting_pause(directory: Path, record: NodeRecord, height: int) -> Voti
     if record.consensus.blocks_on_demand:
         return None
     return VotingPause(f"it votes from height {skipped + 1} on, as it may have voted before")
+
+
+def _without_its_vote(found: Survey) -> VotingPause | None:
+    if found.risk():  # a member that is away or ahead may still bring the vote, or the block
+        return None
+    text = (
+        f"blocks cannot continue: height {found.next_height} needs a vote that {found.named([found.own])} has given"
+        f" and lost. Run `{RESUME_COMMAND}`"
+    )
+    return VotingPause(text, halts=True, may_pass=True)
 
 
 async def _record_ahead(directory: Path, record: NodeRecord, height: int) -> VotingPause | None:
@@ -180,7 +197,8 @@ async def resume_voting(directory: Path, record: NodeRecord, *, force: bool, dry
     while True:
         try:
             found = await survey(directory, record)
-            if found.own not in found.skipping or not found.is_halted:
+            skips = found.own in found.skipping and found.is_halted
+            if not skips and not await has_lost_vote(directory, record, found.next_height):
                 return None
             if not force and (unknown := unknown_members(directory)):
                 raise NodeError(

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import json
+import os
 from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT, SIGNED, signing_state, skips_up_to
+from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT, SIGNED, VALIDATOR, signing_state, skips_up_to
 from quorumkit.engines.bft.light.light_client import Height
-from quorumkit.engines.bft.recovery import halts
+from quorumkit.engines.bft.recovery import halts, lost_votes
 from quorumkit.engines.bft.recovery.halts import Survey
 from quorumkit.errors import NodeError
 from quorumkit.model.unknown_members import note_unknown_member
@@ -82,3 +84,38 @@ async def test_node_itself_refuses_to_resume_after_an_unknown_member_has_called(
     with pytest.raises(NodeError, match="node5, which it does not know"):
         await halts.resume_voting(tmp_path, SimpleNamespace(name="node1"), force=False, dry_run=True)
     assert await halts.resume_voting(tmp_path, SimpleNamespace(name="node1"), force=True, dry_run=True)
+
+
+@pytest.mark.parametrize(
+    ("at", "own_vote", "peer", "is_lost"),
+    [
+        ("9/0/4", "nil-Vote", VOTING, True),
+        ("9/0/4", "Vote{0}", VOTING, False),
+        ("9/0/4", "nil-Vote", None, False),  # the peer may have it
+        ("9/0/5", "nil-Vote", VOTING, False),  # the others have enough votes
+        ("9/0/6", "nil-Vote", VOTING, False),  # it may sign its second vote
+        ("9/1/4", "nil-Vote", VOTING, False),
+    ],
+)
+async def test_vote_that_no_node_has_any_more_halts_the_chain(monkeypatch, tmp_path, at, own_vote, peer, is_lost):
+    (tmp_path / SIGNED).parent.mkdir(parents=True)
+    (tmp_path / SIGNED).write_text(json.dumps({"height": "9", "round": 0, "step": 2, "signature": "AA=="}))
+    votes = [own_vote, "Vote{1}"]
+    rounds = [{"round": number, "prevotes": votes, "precommits": votes} for number in (0, 1)]
+    answer = {
+        "round_state": {"height/round/step": at, "height_vote_set": rounds, "proposer": {"address": "node1"}},
+        "validators": [{"address": "node1"}, {"address": "node2"}],
+    }
+    monkeypatch.setattr(lost_votes.CometRpc, "call", AsyncMock(return_value=answer))
+    monkeypatch.setattr(lost_votes, "validator_address", str)
+    monkeypatch.setattr(halts, "survey", AsyncMock(return_value=survey(VOTING, peer)))
+    monkeypatch.setattr(halts, "start_height", lambda _: 0)
+    monkeypatch.setattr(halts, "_lost_decision", AsyncMock(return_value=None))
+    record = SimpleNamespace(identity=SimpleNamespace(further_keys={VALIDATOR: "node1"}))
+    assert await halts.voting_pause(tmp_path, record, 8) is None, "it has just signed"
+    os.utime(tmp_path / SIGNED, (0, 0))
+    pause = await halts.voting_pause(tmp_path, record, 8)
+    assert bool(pause and pause.halts and "validators resume" in pause.text) == is_lost
+    if peer:
+        assert await halts.resume_voting(tmp_path, record, force=False, dry_run=False) == (9 if is_lost else None)
+        assert skips_up_to(tmp_path) == (8 if is_lost else 0)
