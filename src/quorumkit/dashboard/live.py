@@ -6,7 +6,7 @@ import contextlib
 import json
 import sys
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from typing import Any
 
 from quorumkit.dashboard.actions import Actions
@@ -19,7 +19,7 @@ from quorumkit.dashboard.health import HealthSummary, summarize_health, with_con
 from quorumkit.dashboard.lookup import Lookup
 from quorumkit.dashboard.rules import load_rules, rules_summary
 from quorumkit.dashboard.view import View
-from quorumkit.dashboard.votes import load_votes, open_decisions, waiting_reasons
+from quorumkit.dashboard.votes import load_votes, open_decisions, with_waiting_decisions
 from quorumkit.ethereum.abi import Interfaces
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import NO_ACCOUNT, Member
@@ -92,7 +92,7 @@ class LiveNetwork:
         if not view.statuses:
             return HealthSummary("off", "Checking the nodes", "")
         health = summarize_health(view.about.consensus, view.statuses, view.unseen_validators, view.labels)
-        health = replace(health, reasons=(*health.reasons, *waiting_reasons(self._decisions.current)))
+        health = with_waiting_decisions(health, self._decisions.current)
         if groups is not None:
             health = with_contract_problems(health, groups.headline(), groups.reasons())
         return health if self.blocks.error is None else with_unreadable_chain(health, self.blocks.error)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
-from quorumkit.dashboard.health import Reason
+from quorumkit.dashboard.health import HealthSummary, Reason
 from quorumkit.dashboard.view import View
+from quorumkit.model.health import WAITING_DECISION
 from quorumkit.model.rules import RulesState, describe_vote
 from quorumkit.operations.governance.voting import Decision
 
@@ -58,6 +60,8 @@ def open_decisions(
     return found
 
 
-def waiting_reasons(decisions: Sequence[Decision] | None) -> list[Reason]:
-    """Returns a line for the banner about each decision that this operator has not answered."""
-    return [Reason(f"A decision waits for you: {each.subject}", ()) for each in decisions or () if each.waits_for]
+def with_waiting_decisions(health: HealthSummary, decisions: Sequence[Decision] | None) -> HealthSummary:
+    """Names each decision that this operator has not answered, in place of the nodes' note that there is one."""
+    waiting = [Reason(f"A decision waits for you: {each.subject}", ()) for each in decisions or () if each.waits_for]
+    others = [reason for reason in health.reasons if reason.text != str(WAITING_DECISION)]
+    return replace(health, reasons=(*others, *waiting)) if waiting else health

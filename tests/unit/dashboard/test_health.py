@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from quorumkit.dashboard.health import HealthSummary, summarize_health
+from quorumkit.dashboard.votes import with_waiting_decisions
+from quorumkit.model.health import WAITING_DECISION
 from quorumkit.model.node_status import STUCK_TRANSACTIONS, DiskUsage, NodeStatus, State
 
 
@@ -132,3 +135,11 @@ def test_filling_disk_and_stuck_transactions_are_reasons() -> None:
         "node2: its disk is full in 10 days",
         "node2: transactions are stuck: 1 account",
     ]
+
+
+def test_waiting_decision_is_named_once() -> None:
+    health = summarize_health("bft", nodes("running", problems=[WAITING_DECISION]), 3, {"node1": "insurer"})
+    named = with_waiting_decisions(health, [Mock(subject="make auditor a validator", waits_for=("insurer",))])
+    assert (named.level, reasons(named)) == ("fair", [": A decision waits for you: make auditor a validator"])
+    for decisions in None, [Mock(waits_for=())]:
+        assert reasons(with_waiting_decisions(health, decisions)) == [f"node1: {WAITING_DECISION}"]

@@ -33,6 +33,9 @@ export const sentence = (text) =>
   text.split(/\b(0x[0-9a-fA-F]{64}|0x[0-9a-fA-F]{40})\b/)
     .map((part, at) => (at % 2 === 0 ? part : part.length === 66 ? transactionLink(part) : addressLink(part)));
 
+// The sentence of a problem. What it has in backticks is code, and keeps its addresses whole so that it can be copied.
+export const withCode = (text) => text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? el("code", {}, part) : sentence(part)));
+
 // Link to an address, which the page always spells in lower case. Shows its name if it has one.
 export function addressLink(spelled, isWhole = false) {
   if (!spelled) return "–";

@@ -1,7 +1,7 @@
 // Summary of the network's health, with reasons.
 
 import { el, Rows, set, write } from "./dom.js";
-import { nodeLinks, sentence } from "./details.js";
+import { nodeLinks, withCode } from "./details.js";
 import { state } from "./live.js";
 
 const MAX_NAMES = 6; // nodes to list for one reason
@@ -21,7 +21,7 @@ export function health() {
   );
   const rows = new Rows(reasons, ({ nodes, text, link }) => {
     const others = nodes.length > MAX_NAMES ? ` and ${nodes.length - MAX_NAMES} more` : "";
-    const words = link ? el("a", { href: link }, text) : el("span", {}, sentence(text));
+    const words = link ? el("a", { href: link }, text) : el("span", {}, withCode(text));
     return [el("li", {}, nodeLinks(nodes.slice(0, MAX_NAMES)), others, " ", words), () => {}];
   });
 

@@ -3,7 +3,7 @@
 import { el, Rows, write } from "./dom.js";
 import { label, live, member, state } from "./live.js";
 import { actions } from "./actions.js";
-import { addressLink } from "./details.js";
+import { addressLink, withCode } from "./details.js";
 import { daysLeft, growth, level, memory } from "./nodes.js";
 import { bytes, count, number } from "./format.js";
 
@@ -19,7 +19,7 @@ function known(node) {
   const connected = Object.entries(node.connected_to || {}).map(([name, peers]) => `${name}: ${peers.map(label).join(", ") || "none"}`);
   return [
     ["State", el("span", { class: "state", "data-level": level(node) }, node.state)],
-    ["Problems", list(reasons)],
+    ["Problems", list(reasons.map(withCode))],
     ["Node", label(node.name) === node.name ? null : node.name],
     ["Role", node.role],
     ["Block", node.behind > 1 ? `${number(node.block)}, ${count(node.behind, "block")} behind` : number(node.block)],
