@@ -14,6 +14,7 @@ from quorumkit.membership.names import Names, parse_peers
 from quorumkit.membership.settings import ExchangeSettings
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.node.link import LinkProcess
 from quorumkit.util.addresses import Endpoint
 from support.exchange_samples import spec_of
 
@@ -31,6 +32,7 @@ class Participant:
     clock_off: float = 0.0
     client: Client | None = None
     chain: Chain | None = None
+    link: LinkProcess | None = None
     exchange: Exchange | None = None
     task: asyncio.Task[None] | None = None
 
@@ -45,6 +47,7 @@ class Participant:
             client=self.client,
             refresh_seats=self._refresh_seats,
             clock=lambda: time.time() + self.clock_off,
+            link=self.link,
         )
         self.task = asyncio.create_task(self.exchange.run())
 

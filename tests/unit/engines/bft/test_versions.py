@@ -146,6 +146,16 @@ async def test_node_does_not_overrule_its_operator_and_says_why_it_cannot_vote(n
     assert "could not vote" in nodes.problems["node2"]["switch_waits"]
 
 
+async def test_peer_of_an_earlier_release_shows_the_version_that_its_geth_tells(nodes):
+    record, report, geth = nodes.chain.records["node1"], Mock(), nodes.chain.platform.clients["node1"]()
+    geth.admin_peers = lambda: [{"enode": str(p.enode), "name": "Geth/v1.17.9-stable/linux"} for p in record.peers]
+    watch = VersionWatch(nodes.path / "node1", lambda: record, report)
+    await watch.ask_peers(geth)
+    await watch.read_chain(GovernanceReader(geth, 1337))
+    shown = dict.fromkeys(nodes.watches, READY) | {"node4": Versions(geth="1.17.9")}
+    report.publish.assert_called_with(VERSIONS, as_figure(shown))
+
+
 async def test_voted_time_ends_the_waiting_and_those_left_behind_are_named(nodes):
     nodes.install("node3", replace(READY, installed=(V0,)))
     for name in ("node1", "node2"):
