@@ -58,3 +58,8 @@ def test_multicall3_is_no_finding(tmp_path):
     both = [contract(tmp_path, address, multicall.code[2:]) for address in (multicall.address.lower(), FIRST)]
     findings = [*time_findings(both, TimeChoices()), *block_number_findings(both, old_block=9, first_block=1)]
     assert [(each.address, each.kind) for each in findings] == [(FIRST, "time"), (FIRST, "block_number")]
+
+
+def test_only_a_private_contract_that_reads_the_chain_id_is_a_finding(tmp_path):
+    public, private = contract(tmp_path, FIRST, "46"), contract(tmp_path, SECOND, "46", parties="AB")
+    assert [(each.address, each.kind) for each in find_changes([public], {SECOND: private})] == [(SECOND, "chain_id")]
