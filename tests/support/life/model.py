@@ -76,12 +76,12 @@ class Model:
             contract.parties -= names
         # A contract with one party is lost with that party's disk, so the model stops following it.
         self.contracts = [each for each in self.contracts if len(each.parties) > 1]
+        self.drop_empty_seats()
 
     def lose_only_copies(self, name):
         """A payload that no other member has is lost with the disk, and the operator votes to go on without it."""
         elsewhere = {each["transactionHash"] for other in self.members - {name} for each in self.receipts[other]}
         self.receipts[name] = [each for each in self.receipts[name] if each["transactionHash"] in elsewhere]
-        self.drop_empty_seats()
 
     def drop_empty_seats(self):
         if len(self.seats) != 4:
