@@ -14,6 +14,7 @@ from typing import Any
 
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.node_files import check_state_scheme, record_of, render_genesis
+from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, GenesisMismatchError, NewerFormatError, NodeError, WaitTimeoutError
 from quorumkit.model.directory import NetworkDirectory, ensure_network_id, ensure_spec, locked
 from quorumkit.model.drift import check_drift
@@ -40,9 +41,19 @@ def write_start_files(network: OpenNetwork) -> None:
     directory, spec = network.directory, network.spec
     with locked(directory):
         check_spec(directory, spec)
+        _check_edited_files(directory, spec)
         ensure_spec(directory, spec)
         ensure_network_id(directory.path)
         network.platform.write_files(None)
+
+
+def _check_edited_files(directory: NetworkDirectory, spec: NetworkSpec) -> None:
+    """Refuses an unreadable tm.conf. A node does not replace it, as it may have fields of the user's."""
+    if spec.transaction_manager and spec.transaction_manager.kind == "builtin":
+        manager = manager_of(spec.transaction_manager.kind)
+        for path in (directory.node(name) / manager.config for name in node_names(spec)):
+            with contextlib.suppress(OSError):
+                manager.keep(path.read_bytes(), b"", source=path)
 
 
 async def start_exchange(network: OpenNetwork, progress: Progress, timeout: float) -> bool:
@@ -128,7 +139,10 @@ async def _record(network: OpenNetwork, statuses: Sequence[NodeStatus]) -> None:
     if network.spec.runtime == "process" or network.spec.member:
         network.plan = directory.load_available()
         if network.spec.member:  # it shows that the network exists, even if the node's directory gets lost
-            write_if_changed(directory.genesis, (directory.node(statuses[0].name) / GENESIS_NAME).read_bytes())
+            own = directory.node(statuses[0].name) / GENESIS_NAME
+            with contextlib.suppress(FileNotFoundError, CorruptFileError):  # the node is about to write it again
+                read_json(own, what="genesis")
+                write_if_changed(directory.genesis, own.read_bytes())
     else:
         endpoints = await asyncio.to_thread(network.platform.endpoints, [])
         network.plan = await asyncio.to_thread(record_network, network.directory, network.spec, statuses, endpoints)

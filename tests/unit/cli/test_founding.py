@@ -41,3 +41,12 @@ def test_lost_spec_calls_for_the_backup_and_not_for_a_new_network(tmp_path, caps
         (tmp_path / "quorumkit.yaml").write_bytes(content)
     assert run([command, str(tmp_path)]) == 2
     assert "restore it from a backup" in capsys.readouterr().err
+
+
+def test_damaged_configuration_of_the_transaction_manager_is_named_before_the_start(tmp_path, capsys):
+    ledger = tmp_path / "ledger"
+    assert run(["init", str(ledger), "-n", "1", "--private", *FOUNDER]) == 0
+    (ledger / "nodes/node1/tm").mkdir(parents=True)
+    (ledger / "nodes/node1/tm/tm.conf").write_bytes(bytes(8))
+    assert run(["init", str(ledger)]) == 2
+    assert "correct it, or remove it" in capsys.readouterr().err
