@@ -17,6 +17,8 @@ from typing import NamedTuple
 
 from quorumkit.model.stores import Storage, StoreName
 
+INDEXES = (".cidx", ".ridx")
+_ENTRY = 6  # bytes
 _TABLES = (".sst", ".ldb")
 _LOG = re.compile(r"\d+\.log|MANIFEST-\d+")
 _WITHOUT_DATA = re.compile(r"F?LOCK|LOG|wal|.*\.tmp")
@@ -26,7 +28,7 @@ _FINISHED_AFTER = 600.0
 
 
 class DatabaseFile(NamedTuple):
-    """A file with checksums."""
+    """A file with checksums, or an index of geth's freezer."""
 
     store: StoreName
     path: str
@@ -66,7 +68,7 @@ def survey(directory: Path, storage: Storage, pids: Iterable[int]) -> Survey:
                 found.damage.setdefault(store, f"{path} was deleted")
             elif Path(target).stat().st_size < position:
                 found.damage.setdefault(store, f"{path} was cut short")
-            elif _LOG.fullmatch(path.name):
+            elif _LOG.fullmatch(path.name) or path.suffix in INDEXES:
                 found.files.append(DatabaseFile(store, str(path), position))
     for target, (store, folder, name) in tables.items():
         with contextlib.suppress(FileNotFoundError):
@@ -74,6 +76,19 @@ def survey(directory: Path, storage: Storage, pids: Iterable[int]) -> Survey:
             if target.removesuffix(name) in written or time.time() - facts.st_mtime > _FINISHED_AFTER:
                 found.files.append(DatabaseFile(store, f"{folder}/{name}", facts.st_size))
     return found
+
+
+def index_damage(path: Path) -> str | None:
+    """Finds a hole in a freezer's index, where geth would cut the table at its next start. Its caches may hide that
+    until then. The entries after the first are positions that never fall (core/rawdb/freezer_table.go). Blocks."""
+    with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+        file.seek(_ENTRY)
+        seen = b""
+        while piece := file.read(1 << 20):
+            seen = seen[-2 * _ENTRY :] + piece if seen else piece.lstrip(b"\0")  # the first items may be empty
+            if bytes(2 * _ENTRY) in seen:
+                return "it has zeros in place of entries"
+    return None
 
 
 def _tables_in(folder: str) -> list[str]:

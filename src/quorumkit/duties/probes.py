@@ -9,7 +9,7 @@ import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from quorumkit.duties.database_files import survey
+from quorumkit.duties.database_files import INDEXES, index_damage, survey
 from quorumkit.engines.storage import keeper_of
 from quorumkit.engines.transaction_managers import TM_SOCKET
 from quorumkit.errors import QuorumkitError
@@ -131,7 +131,11 @@ class Probes:
                 self._at.file = file.path
                 if self._file_debt >= _FILE_BYTES or time.monotonic() > deadline:
                     break
-                if damage := await rpc.call("quorumkit_checkFile", file.path, file.size, timeout=_TIMEOUT):
+                if file.path.endswith(INDEXES):
+                    damage = await asyncio.to_thread(index_damage, node.directory / file.path)
+                else:
+                    damage = await rpc.call("quorumkit_checkFile", file.path, file.size, timeout=_TIMEOUT)
+                if damage:
                     return [self._damaged(file.store, f"{file.path}: {damage}")]
                 self._file_debt += 0 if thorough else file.size
         return []
