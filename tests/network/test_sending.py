@@ -234,6 +234,7 @@ def test_private_url_loses_nothing_to_a_small_pool(new_network):
     # Until then, the node's own transaction for the gas price may take a place in the pool.
     eventually(lambda: network.ask(1, "eth_maxPriorityFeePerGas") == "0x0", "a suggested price of 0")
     private = Client(f"{clients_of(network)[0].url}/private/node1")
+    private.deploy(0)  # the record that opens the group would take a place too
 
     def send(number):
         with contextlib.suppress(RpcError):

@@ -2,7 +2,8 @@
 
 import asyncio
 import contextlib
-from unittest.mock import AsyncMock, Mock, call
+from unittest import mock  # pytest would unwrap a global `call` until the memory is full
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -97,7 +98,9 @@ async def test_figures_of_the_pool_the_peers_and_the_blocks(node, monkeypatch):
         heads.on_head(2, "0x2")
         heads.on_head(3, "0x3")
     assert node.published("pooled_transactions")[-1] == {"pending": 16, "queued": 1}
-    assert node.report.on_peers.call_args_list == [call(0), call(2)], "a peer counts only if both clients have it"
+    assert node.report.on_peers.call_args_list == [mock.call(0), mock.call(2)], (
+        "a peer counts only if both clients have it"
+    )
     assert node.published("block_interval_seconds") == [1.5]
     assert (monitor.publish_private_state.called, monitor.keep_gas_price_zero.called) == (False, False)
 
