@@ -84,9 +84,7 @@ class Probes:
         self._block_debt = 0 if thorough else max(0, self._block_debt - _BLOCK_BYTES)
         if self._block_debt or keeper_of(self._node.record) is None:
             return []
-        if self._first_block is None:
-            with contextlib.suppress(QuorumkitError, OSError):  # `start` reports it
-                self._first_block = (await asyncio.to_thread(read_genesis, self._node.directory)).first_block
+        await self._read_first_block()
         deadline, ends = time.monotonic() + _THOROUGH, 0 if self._at.block else 1
         async with await self._server() as rpc:
             while self._first_block and ends < 2 and time.monotonic() < deadline:
@@ -100,9 +98,15 @@ class Probes:
                 ends += not self._at.block
         return []
 
+    async def _read_first_block(self) -> int | None:
+        if self._first_block is None:
+            with contextlib.suppress(QuorumkitError, OSError):  # `start` reports it
+                self._first_block = (await asyncio.to_thread(read_genesis, self._node.directory)).first_block
+        return self._first_block
+
     async def history(self, thorough: bool) -> list[Problem]:
         self._history_debt = 0 if thorough else max(0, self._history_debt - _FILE_BYTES)
-        if self._history_debt or self._first_block == 1 or keeper_of(self._node.record) is None:
+        if self._history_debt or keeper_of(self._node.record) is None or await self._read_first_block() == 1:
             return []
         deadline, ends = time.monotonic() + _THOROUGH, 0 if self._at.segment else 1
         async with await self._server() as rpc:

@@ -164,7 +164,8 @@ def _check_payloads(directory: Path, record: NodeRecord, *, thorough: bool) -> N
     if (directory / PRIVATE_STATE / "ENCRYPTED").exists():
         _check_secret(directory / PRIVATE_STATE_KEY)
     if thorough and (damage := _damage_in(path)):
-        raise CorruptFileError(f"{path}: the payload store is damaged ({damage})", hint=_RESTORE)
+        hint = repair_command(record.name, "payloads")
+        raise CorruptFileError(f"{path}: the payload store is damaged ({damage})", hint=hint)
 
 
 def _check_secret(path: Path) -> None:

@@ -186,10 +186,8 @@ class NetworkDirectory:
         self.check_spec_is_not_lost()
         if not self.exists():
             problem = "no such directory" if not self.path.exists() else f"no {SPEC_NAME} in it"
-            raise NotANetworkError(
-                f"{self.path}: not a network ({problem})",
-                hint=f"create one with `quorumkit init {self.path} -n 5`, or name another directory",
-            )
+            hint = f"name your network's directory with `-d DIR`, or create one with `quorumkit init {self.path} -n 5`"
+            raise NotANetworkError(f"{self.path}: not a network ({problem})", hint=hint)
         return read_spec(self.spec, self.made_with)
 
     def check_spec_is_not_lost(self) -> None:

@@ -41,7 +41,7 @@ class VoidMotion(Motion):
         subject = (
             f"void the private transaction {hold['transaction']} of {sender}{more}, so that the group of "
             f"{listed(self._parties)} goes on; if a payload was lost after it had run, results from block "
-            f"{hold['block']} on change"
+            f"{hold['block']} on change, so approve only if no party can return with the payload"
         )
         labels = {party.name: party.alias for party in self._parties}
         super().__init__(f"void-{short(hold['id'])}", subject, lambda name: labels.get(name) or name)
