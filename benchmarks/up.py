@@ -166,7 +166,8 @@ def main() -> None:
     parser = options(__doc__, rounds=7)
     parser.add_argument("--nodes", type=int, default=5)
     arguments = parser.parse_args()
-    nodes, rounds = 2 if arguments.quick else arguments.nodes, rounds_of(arguments)
+    # Two bare clients often stall on rival first blocks, which a third one decides.
+    nodes, rounds = 3 if arguments.quick else arguments.nodes, rounds_of(arguments)
     compared = [("clique", "mine"), ("clique", "connect"), ("bft", "clique")]
     titles = [f"`{one}` / `{other}`" for one, other in compared]
     table = Table("nodes", "rounds", "`mine`", "`connect`", "`clique`", "`bft`", *titles)

@@ -143,20 +143,25 @@ def party_is_away_at_a_start(bank, insurer, monitor) -> None:
     bank.up()
 
 
-def only_copy_of_a_payload_is_lost(bank, insurer, monitor) -> None:
+def lose_only_copy_of_a_payload(bank, insurer, *, with_state: bool) -> None:
     contract = shared_contract(bank, insurer)
     copy = copy_of(insurer)
     send(bank, [insurer], to=contract, data=cells.call("write", 1))
-    with monitor.raises("QuorumkitProblem"):
-        insurer.down()
-        bank.down()
-        put_back(insurer, copy)
-        for file in bank.node(1).glob("tm/payloads.sqlite*"):
-            file.unlink()
+    insurer.down()
+    bank.down()
+    put_back(insurer, copy)
+    for file in bank.node(1).glob("tm/payloads.sqlite*"):
+        file.unlink()
+    if with_state:
         shutil.rmtree(bank.node(1) / "data/private")
-        start(bank)
-        insurer.up()
-    assert "group_held" in codes_of(insurer)
+    start(bank)
+    insurer.up()
+
+
+def only_copy_of_a_payload_is_lost(bank, insurer, monitor) -> None:
+    with monitor.raises("QuorumkitProblem"):
+        lose_only_copy_of_a_payload(bank, insurer, with_state=True)
+        eventually(lambda: "group_held" in codes_of(insurer), "the held group", pause=0.5)
     decision = waiting_for(insurer, "void-")
     insurer.on_node("votes approve", decision, code=3)
     bank.on_node("votes approve", waiting_for(bank, decision))
@@ -211,3 +216,12 @@ def test_older_copy_of_the_only_validator_raises_the_fork_alert(tmp_path: Path) 
             eventually(lambda: (own_status(bank)["block"] or 0) > height + 5, "other blocks", pause=0.5)
             start(insurer)
         monitor.assert_shown("fork", "bank has decided another block", "QuorumkitFork")
+
+
+def test_lost_payload_stops_a_contract_whose_group_is_not_final(tmp_path: Path) -> None:
+    with (
+        running_members(tmp_path, 2, earlier={"bank"}, **BUSY) as (bank, insurer),
+        monitored(insurer, tmp_path) as monitor,
+        monitor.raises("QuorumkitPrivateContractStopped"),
+    ):
+        lose_only_copy_of_a_payload(bank, insurer, with_state=False)

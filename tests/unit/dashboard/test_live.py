@@ -120,7 +120,7 @@ async def test_deleted_directory_is_reported(fixture: Fixture) -> None:
         fixture.directory.spec.unlink()
         fixture.platform.behind = {"node1": 1}  # the directory is read again when a status changes
         fixture.platform.notify()
-        await until(lambda: "not a network" in json.loads(watching.state())["wellbeing"]["detail"])
+        await until(lambda: "missing, although" in json.loads(watching.state())["wellbeing"]["detail"])
         fixture.directory.spec.write_text(text)
         await until(lambda: level(watching) == "good")
 

@@ -204,7 +204,6 @@ async def test_node_keeps_its_choice_and_restarts_for_the_switch(nodes, tmp_path
 
 
 async def test_vote_to_switch_now_needs_a_quorum_that_has_the_version(monkeypatch, in_tmp_path):
-    monkeypatch.setattr(cometbft_switch, "_REPORT_TIMEOUT", 0.01)
     chain = RulesNetwork(monkeypatch, validators=2)
 
     def report(*versions):
@@ -215,7 +214,8 @@ async def test_vote_to_switch_now_needs_a_quorum_that_has_the_version(monkeypatc
         return await set_rule(chain.voters(name), Change(switch_name(version), AT_ONCE), silent)
 
     report(READY, Versions())
-    with pytest.raises(NodeError, match="do not report it: node2"):
+    with monkeypatch.context() as patch, pytest.raises(NodeError, match="do not report it: node2"):
+        patch.setattr(cometbft_switch, "_REPORT_TIMEOUT", 0.01)  # only where the time is meant to run out
         await vote("node1")
     report(READY, READY)
     (decision,) = (await vote("node1")).decisions
