@@ -185,8 +185,8 @@ def chain_is_idle(bank, insurer, monitor) -> None:
             id="machine",
         ),
         pytest.param(BUSY, [validators_clock_is_wrong, validator_hangs, clients_are_cut_off], id="chain"),
-        pytest.param(
-            BUSY, [transaction_manager_hangs, party_is_away_at_a_start, only_copy_of_a_payload_is_lost], id="private"
+        pytest.param(  # the bank loses its store before it has a contract without another party
+            BUSY, [party_is_away_at_a_start, only_copy_of_a_payload_is_lost, transaction_manager_hangs], id="private"
         ),
         pytest.param({"empty_block_period": 20}, [chain_is_idle, transaction_manager_hangs], id="idle"),
     ],
