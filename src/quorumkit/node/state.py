@@ -204,7 +204,8 @@ class RunningState:
         self._update_state()
 
     def on_first_head(self, number: int, block_hash: str) -> None:
-        self._first_block = number
+        if not self._was_ready:  # a new connection to the same client need not wait for an idle chain's next block
+            self._first_block = number
         self.on_head(number, block_hash)
 
     def on_head(self, number: int, block_hash: str) -> None:

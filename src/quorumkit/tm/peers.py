@@ -158,6 +158,8 @@ class PeerClient:
             task = asyncio.create_task(self._ask(peer))
             self._asking[peer.url] = task
             task.add_done_callback(lambda _: self._asking.pop(peer.url, None))
+            # All callers may have given up, and asyncio would log an error that nobody has read.
+            task.add_done_callback(lambda done: done.cancelled() or done.exception())
         await asyncio.shield(task)
 
     async def ask_missing(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import io
 import logging
 import os
@@ -258,3 +259,18 @@ def test_lines_of_the_log_are_printable_and_quote_no_exception() -> None:
     first, second = stream.getvalue().splitlines()
     assert first == "ERROR one two?[2J ?"
     assert re.fullmatch(r"ValueError at test_hostile_peers\.py:\d+", second)
+
+
+async def test_request_that_fails_after_its_caller_has_given_up_logs_nothing(caplog):
+    async def hang_up(*_):
+        caller.cancel()
+        await asyncio.wait([caller])
+
+    async with peer_that(hang_up) as (client, peer):
+        caller = asyncio.create_task(client.ask(peer))
+        await asyncio.sleep(0)
+        await asyncio.wait([*client._asking.values()])
+    caller = None  # its traceback refers to the request
+    await asyncio.sleep(0)
+    gc.collect()
+    assert "PeerClient._ask" not in caplog.text
