@@ -72,11 +72,13 @@ def test_sender_is_killed(network, step, at_sender, at_party):
 def test_party_is_killed(network, step, at_party):
     one, two, three = network.start(3)
     start_to_crash(two, step)
-    answer = one.send(b"payload", two.key, three.key)
+    # A further party would give its copy back to the sender whenever the two compare their payloads.
+    answer = one.send(b"payload", two.key)
     assert answer.status == 503
     assert two.key in answer.text
     assert crashed(two)
     assert (payloads(one), payloads(two)) == (0, at_party)
+    assert one.send(b"payload", two.key, three.key).status == 503
     two.start()
     key = one.send(b"payload", two.key, three.key).json["key"]
     assert [manager.reads(key) for manager in (one, two, three)] == [b"payload"] * 3
