@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import json
+import signal
 import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +17,7 @@ from quorumkit.engines.bft.cometbft import comet_session
 from quorumkit.engines.bft.cometbft_files import RPC_SOCKET, SIGNED, VALIDATOR_KEY
 from support import cells
 from support.members import edit_spec, own_status, running_members, send, waiting_for
-from support.networks import brought_up, destroy, eventually, quorumkit
+from support.networks import TIMEOUT, begin, brought_up, destroy, eventually, quorumkit
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
@@ -111,14 +112,18 @@ def test_idle_node_stays_asleep_and_notices_a_hung_client_and_a_dead_socket(tmp_
 
 @pytest.mark.slow
 def test_probes_find_nothing_under_full_load(tmp_path):
-    with brought_up(tmp_path / "bank", "-n", "4", "--private") as network, ThreadPoolExecutor(1) as thread:
-        load, seen = thread.submit(quorumkit, "load", network.path, "--rate", "3000", "--seconds", "100"), set()
-        while not load.done():
-            seen |= {
-                each["code"] for node in network.reported().values() for each in node["problems"] if not each["warning"]
-            }
-            time.sleep(0.5)
-        print(load.result().out)
+    """The rate is more than a small machine takes, so the load is ended by the clock."""
+    with brought_up(tmp_path / "bank", "-n", "4", "--private") as network:
+        with begin("load", network.path, "--rate", "3000", "--seconds", "200", "--timeout", "120") as load:
+            assert any("sending transfers" in line for line in load.stderr)
+            end, seen = time.monotonic() + 100, {}
+            while time.monotonic() < end:
+                for node in network.reported().values():
+                    seen |= {each["code"]: each["text"] for each in node["problems"] if not each["warning"]}
+                time.sleep(0.5)
+            assert load.poll() is None
+            load.send_signal(signal.SIGINT)
+            print(*load.communicate(timeout=TIMEOUT))
         network.assert_invariants()
         assert not seen
 

@@ -114,8 +114,12 @@ func (o *Outbox) removeIncluded(ctx context.Context, number any) error {
 	defer o.mu.Unlock()
 	o.blockSize = len(block.Transactions)
 	for _, hash := range block.Transactions {
-		if o.included.Add(hash, struct{}{}); o.entries[hash] != nil {
-			o.remove(o.entries[hash])
+		o.included.Add(hash, struct{}{})
+		if e := o.entries[hash]; e != nil {
+			o.remove(e)
+			if next := o.slots[slot{e.From, e.Nonce + 1}]; next != nil {
+				next.movedAt = time.Now()
+			}
 		}
 	}
 	return nil

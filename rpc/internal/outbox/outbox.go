@@ -107,6 +107,7 @@ type entry struct {
 
 	isPooled   bool      // geth has it, and it can run
 	firstAt    time.Time // since when it is its account's next transaction
+	movedAt    time.Time // when a block took the transaction before it
 	checkedAt  time.Time // when it was last looked for in geth's pool, or run
 	refusal    string    // geth's answer when it got the transaction again, if it did not take it
 	refusedAt  time.Time // since when that answer is one that waiting does not change

@@ -195,6 +195,39 @@ func TestAcceptedTransactionsAndCopiesSurviveACrash(t *testing.T) {
 	n.want(transfer(aliceKey, 9), "unknown", "")
 }
 
+func TestAccountIsNotStuckWhileItsQueueMoves(t *testing.T) {
+	n := newNode(t, Settings{})
+	// The simulated miner asks for a higher tip than the second transaction pays.
+	first, second := transfer(aliceKey, 0), transfer(aliceKey, 1, func(tx *types.DynamicFeeTx) { tx.GasTipCap = big.NewInt(1) })
+	n.until("the subscription to blocks", func() bool {
+		n.mu.Lock()
+		block := n.nextBlock
+		n.mu.Unlock()
+		n.chain.Commit()
+		select {
+		case <-block:
+			return true
+		case <-time.After(100 * time.Millisecond):
+			return false
+		}
+	})
+	n.send(first)
+	n.send(second)
+	n.want(first, "pending", "")
+	n.byAccount(0)
+	n.update(second.Hash(), func(e *entry) { e.Accepted -= 3600 })
+	n.mine(first)
+	n.until("the news of the block", func() bool { return n.count() == 1 })
+	stuck := func() int64 { return n.call("quorumkit_outbox", 60).Get("result.stuck.#").Int() }
+	if stuck() != 0 {
+		t.Error("stuck, although a block has just taken the transaction before it")
+	}
+	n.update(second.Hash(), func(e *entry) { e.movedAt = e.movedAt.Add(-time.Minute) })
+	if stuck() != 1 {
+		t.Error("not stuck after a minute at the head of the queue")
+	}
+}
+
 func TestEachKindOfRecordIsReadAgain(t *testing.T) {
 	settings := Settings{Directory: t.TempDir()}
 	o, _ := Open(nil, settings)

@@ -87,7 +87,7 @@ func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) 
 }
 
 // summary answers quorumkit_outbox. It counts the transactions that this node has accepted, and lists each account's first one
-// that is older than the argument, in seconds.
+// that is older than the argument, in seconds. It leaves out an account whose queue has moved in that time, as under full load.
 func (o *Outbox) summary(req *jsonrpc.Request) (methods.Handler, error) {
 	var stuckAfter float64 = defaultStuckAfter
 	if err := req.DecodeParams(&stuckAfter); err != nil {
@@ -106,6 +106,9 @@ func (o *Outbox) summary(req *jsonrpc.Request) (methods.Handler, error) {
 				}
 			}
 		}
+		maps.DeleteFunc(first, func(_ common.Address, r record) bool {
+			return time.Since(o.entries[r.Hash].movedAt).Seconds() < stuckAfter
+		})
 		o.mu.Unlock()
 		oldest := slices.SortedFunc(maps.Values(first), func(a, b record) int { return cmp.Compare(a.Accepted, b.Accepted) })
 		stuck := []*status{}
