@@ -17,7 +17,7 @@ RATE = 5
 """Private writes a second. As many public ones go with them."""
 PARTIES = ["node2", "node3", "node4"]
 OUTAGES = {"runs": 30, "restarts": 0, "hangs": 60, "is down": 180}
-"""What node4 does, and for how many seconds."""
+"""The seconds of each outage of node4."""
 
 
 @dataclass

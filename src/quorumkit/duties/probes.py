@@ -8,6 +8,7 @@ import json
 import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import Any
 
 from quorumkit.duties.database_files import INDEXES, index_damage, survey
 from quorumkit.engines.storage import keeper_of
@@ -82,44 +83,42 @@ class Probes:
 
     async def past(self, thorough: bool) -> list[Problem]:
         self._block_debt = 0 if thorough else max(0, self._block_debt - _BLOCK_BYTES)
-        if self._block_debt or keeper_of(self._node.record) is None:
+        if self._block_debt or keeper_of(self._node.record) is None or not (first := await self._read_first_block()):
             return []
-        await self._read_first_block()
-        deadline, ends = time.monotonic() + _THOROUGH, 0 if self._at.block else 1
+        self._at.block, self._block_debt, damage = await self._read_on(
+            "quorumkit_checkBlocks", self._at.block, first, thorough=thorough
+        )
+        return [self._damaged("chain", damage)] if damage else []
+
+    async def history(self, thorough: bool) -> list[Problem]:
+        self._history_debt = 0 if thorough else max(0, self._history_debt - _FILE_BYTES)
+        if self._history_debt or keeper_of(self._node.record) is None or await self._read_first_block() == 1:
+            return []
+        self._at.segment, self._history_debt, damage = await self._read_on(
+            "quorumkit_checkHistory", self._at.segment, thorough=thorough
+        )
+        return [self._damaged(store, sign) for store, sign in (damage or {}).items()]
+
+    async def _read_on(self, method: str, position: int, *arguments: int, thorough: bool) -> tuple[int, int, Any]:
+        """Checks one piece, or if `thorough` all for which there is time. Returns the next position, the bytes that
+        later probes must make up for, and any damage."""
+        deadline, ends = time.monotonic() + _THOROUGH, 0 if position else 1
         async with await self._server() as rpc:
-            while self._first_block and ends < 2 and time.monotonic() < deadline:
-                verdict = await rpc.call("quorumkit_checkBlocks", self._at.block, self._first_block, timeout=_TIMEOUT)
-                self._at.block = verdict["next"]
+            while ends < 2 and time.monotonic() < deadline:
+                verdict = await rpc.call(method, position, *arguments, timeout=_TIMEOUT)
+                position = verdict["next"]
                 if damage := verdict.get("damage"):
-                    return [self._damaged("chain", damage)]
+                    return position, 0, damage
                 if not thorough:
-                    self._block_debt = verdict["bytes"]
-                    break
-                ends += not self._at.block
-        return []
+                    return position, verdict["bytes"], None
+                ends += not position
+        return position, 0, None
 
     async def _read_first_block(self) -> int | None:
         if self._first_block is None:
             with contextlib.suppress(QuorumkitError, OSError):  # `start` reports it
                 self._first_block = (await asyncio.to_thread(read_genesis, self._node.directory)).first_block
         return self._first_block
-
-    async def history(self, thorough: bool) -> list[Problem]:
-        self._history_debt = 0 if thorough else max(0, self._history_debt - _FILE_BYTES)
-        if self._history_debt or keeper_of(self._node.record) is None or await self._read_first_block() == 1:
-            return []
-        deadline, ends = time.monotonic() + _THOROUGH, 0 if self._at.segment else 1
-        async with await self._server() as rpc:
-            while ends < 2 and time.monotonic() < deadline:
-                verdict = await rpc.call("quorumkit_checkHistory", self._at.segment, timeout=_TIMEOUT)
-                self._at.segment = verdict["next"]
-                if verdict["damage"]:
-                    return [self._damaged(store, sign) for store, sign in verdict["damage"].items()]
-                if not thorough:
-                    self._history_debt = verdict["bytes"]
-                    break
-                ends += not self._at.segment
-        return []
 
     async def databases(self, thorough: bool) -> list[Problem]:
         node = self._node

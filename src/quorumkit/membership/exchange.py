@@ -113,15 +113,16 @@ class Exchange:
         Raises:
             UsageError: a setting is wrong.
         """
-        if not (locked := ExchangeStore(directory).locked_nodes()):
-            ExchangeStore(directory).read_lock()  # names a damaged lock, which would make the settings look wrong
-        if locked:
+        store = ExchangeStore(directory)
+        if locked := store.locked_nodes():
             settings = settings.as_agreed(locked)
-        elif settings.link_port and settings.spec.nodes.total > 1:
-            raise UsageError(
-                "member.link.port: not before the nodes have agreed on the genesis", hint="set it afterwards"
-            )
-        else:  # only warnings, as the node may join an existing network with these settings
+        else:
+            store.read_lock()  # names a damaged lock, which would make the settings look wrong
+            if settings.link_port and settings.spec.nodes.total > 1:
+                raise UsageError(
+                    "member.link.port: not before the nodes have agreed on the genesis", hint="set it afterwards"
+                )
+            # These are only warnings, as the node may join an existing network with these settings.
             for problem in filter(
                 None, [chain_id_too_large(settings.spec.chain_id), *settings.spec.genesis.mistyped_accounts]
             ):

@@ -1,4 +1,4 @@
-"""Who runs what: the members' versions in a node's status. Pure."""
+"""The members' versions in a node's status. Pure."""
 
 from __future__ import annotations
 

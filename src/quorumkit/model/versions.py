@@ -34,7 +34,7 @@ def newest_of(versions: Iterable[str]) -> str:
 
 @dataclass(frozen=True)
 class Versions:
-    """What one node runs. The defaults describe a node of a release that does not report its versions."""
+    """The versions of one node. The defaults describe a node of a release that does not report its versions."""
 
     quorumkit: str | None = None
     geth: str | None = None

@@ -1,4 +1,4 @@
-"""What the monitor of a `bft` node reports itself. The parts that it only starts are idle here."""
+"""The reports of a `bft` node's monitor. The parts that it only starts are idle here."""
 
 import asyncio
 import contextlib
