@@ -97,8 +97,11 @@ def pass_on_request(result, operators):
 
 
 def answer_votes(operators, random):
-    """Lets the operators approve what `quorumkit votes` offers them, in random order, until nothing is open."""
-    deadline = time.monotonic() + 2 * _PATIENCE
+    """Lets the operators approve what `quorumkit votes` offers them, in random order, until nothing is open.
+
+    The time counts from the last new approval, as a replacement among five members takes a dozen in a row.
+    """
+    deadline, approved = time.monotonic() + 2 * _PATIENCE, set()
     while True:
         left = []
         for operator in random.sample(operators, len(operators)):
@@ -108,7 +111,10 @@ def answer_votes(operators, random):
                 continue
             left += [(operator.name, each["id"]) for each in listed.json["decisions"]]
             if waiting := [each["id"] for each in listed.json["decisions"] if each["waits_for"]]:
-                pass_on_request(operator.run(f"votes approve {random.choice(waiting)}"), operators)
+                if (operator.name, chosen := random.choice(waiting)) not in approved:
+                    approved.add((operator.name, chosen))
+                    deadline = time.monotonic() + 2 * _PATIENCE
+                pass_on_request(operator.run(f"votes approve {chosen}"), operators)
         if not left:
             return
         assert time.monotonic() < deadline, f"decisions stay open: {left}"
