@@ -81,7 +81,7 @@ func (k *Keeper) checkChange(ctx context.Context, m *motion, isTrial bool) error
 		return errors.New("the new parties are no final group yet")
 	}
 	if held := k.currentHolds(); held[partiesHash(p.Before)].At != 0 || held[partiesHash(p.after())].At != 0 {
-		return errBehind // the change would hold the other group too
+		return fmt.Errorf("%w, as one of the groups is held", errBehind) // the change would hold the other group too
 	}
 	if err := k.checkNoCollision(state, p, address); err != nil {
 		return localError{err}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
@@ -18,6 +19,7 @@ from quorumkit.ethereum.accounts import FUNDING_GAS
 from quorumkit.ethereum.client_errors import NONCE_TAKEN, NOT_READY, ONE_AT_A_TIME, is_one_of
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.ethereum.transaction_status import receipt_or_reason
+from quorumkit.model.problems import HELD_SECONDS
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.model.values import account_address
 from quorumkit.operations.governance.voting import Motion, Tally, decide, short
@@ -53,6 +55,7 @@ TIMEOUT = 180.0
 MAX_CONTRACTS = 10_000
 """Contracts in one proposal, which must fit into a transaction, and whose state a new party holds in memory."""
 _PASSING = (*NOT_READY, *NONCE_TAKEN, *ONE_AT_A_TIME, "try again in a moment")  # the last: privateapi/blocks.go
+_UNDER_WAY = ("open", "approved")
 _RETRY_DELAY = 0.5  # seconds
 _POLL_INTERVAL = 0.1  # seconds; a new party gets the state between two blocks, without a notification
 
@@ -451,7 +454,7 @@ async def vote(
     change = PartyChange(
         proposal.contracts, proposal.before, proposal.after, missing, address, proposal.warnings, proposal.group
     )
-    if dry_run or proposal.state not in ("open", "approved"):
+    if dry_run or proposal.state not in _UNDER_WAY:
         return change
     progress("voting")
     async with time_limit(clients):
@@ -521,9 +524,27 @@ class PartyMotion(Motion):
     async def wait_for_effect(self) -> None:
         """Waits until an approved change is done on all connected voters."""
         for name in self._own:
-            change = await self._wait(name, lambda change: change["state"] not in ("open", "approved"))
+            while True:
+                change = await self._wait(name, partial(_is_over, time.monotonic() + HELD_SECONDS))
+                if change["state"] not in _UNDER_WAY:
+                    break
+                await self._check_not_held(name, change)
             if change["state"] != "done":
                 raise _ended(self._address, change["state"])
+
+    async def _check_not_held(self, name: str, change: Mapping[str, Any]) -> None:
+        """Raises NodeError if the change waits for a lost payload, as that may need this operator's vote."""
+        status = await call_party(self._clients, name, "quorumkit_privateStatus")
+        with expecting(name):
+            before = {*(change["parties"] or ())}
+            after = keys_after(before, change["add"] or (), change["remove"] or (), change["replace"] or {})
+            for hold in status.get("held") or ():
+                is_lost = hold["cause"] == "payload" and time.time() - hold["since"] >= HELD_SECONDS
+                if is_lost and {*hold["parties"]} in (before, after):
+                    raise NodeError(
+                        f"the change is approved, and takes effect when this has ended: {hold['text']}",
+                        hint=f"see `quorumkit votes{self._clients.nodes.option}`, and then run the command again",
+                    )
 
     async def _wait(self, name: str, condition: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
         """Returns the change once the node knows it, and it meets the condition."""
@@ -536,6 +557,10 @@ class PartyMotion(Motion):
                 )
 
         return await until(look, every=_POLL_INTERVAL)
+
+
+def _is_over(deadline: float, change: Mapping[str, Any]) -> bool:
+    return change["state"] not in _UNDER_WAY or time.monotonic() > deadline
 
 
 def _ended(address: str, state: str) -> NodeError:

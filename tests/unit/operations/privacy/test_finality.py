@@ -10,6 +10,7 @@ import pytest
 from quorumkit.errors import NodeError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations.network import load_network
+from quorumkit.operations.privacy import private
 from quorumkit.operations.privacy.finality import void_motions
 from quorumkit.util.reporting import silent
 from support.fake_parties import FakeParties
@@ -51,3 +52,24 @@ async def test_vote_passes_only_if_the_transaction_was_voided(tmp_path, monkeypa
         else:
             with pytest.raises(NodeError, match="nothing was voided"):
                 await motion.approve_all(silent, asked.append)
+
+
+async def test_change_of_parties_names_the_hold_that_it_waits_for(tmp_path, monkeypatch):
+    bank = FakeParties(tmp_path, monkeypatch)
+    monkeypatch.setattr(private, "HELD_SECONDS", 0.01)
+    bank.when_approved = "approved"
+    change = bank.propose("node1", {"contracts": [bank.deploy("node1")], "add": [bank.keys["node2"]]})
+    holds = [
+        {"parties": [bank.keys[name] for name in names], "cause": cause, "since": 0, "text": text}
+        for names, cause, text in [
+            (["node1", "node3"], "payload", "another group"),
+            (["node1", "node2"], "state", "the hand-over itself"),
+            (["node1"], "payload", "a lost payload"),
+        ]
+    ]
+    for node in bank.nodes.values():
+        node.answers["quorumkit_privateStatus"] = {"held": holds}
+    async with load_network(NetworkDirectory(tmp_path)).connections() as clients:
+        motion = private.PartyMotion(clients, change["address"], map(private.Party, change["voters"]))
+        with pytest.raises(NodeError, match="when this has ended: a lost payload"):
+            await motion.approve_all()
