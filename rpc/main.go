@@ -243,7 +243,7 @@ func servePast(ctx context.Context, o options, client *geth.Client, table *metho
 	socket, err := server.ListenUnix(path)
 	if err == nil {
 		context.AfterFunc(ctx, func() { socket.Close() })
-		go past.Receive(socket)
+		go past.Receive(ctx, socket)
 	}
 	return err
 }

@@ -37,6 +37,7 @@ func (e Export) Run(ctx context.Context, progress Progress) (result Exported, er
 	}
 	result.Block = quantity(gjson.Get(latest[0], "number").Str)
 	result.Hash = common.HexToHash(gjson.Get(latest[0], "hash").Str)
+	accounts := node.accounts(ctx)
 	var writers []*writer
 	next := result.Block + 1
 	for i, path := range []string{e.Public, e.Private} {
@@ -48,12 +49,18 @@ func (e Export) Run(ctx context.Context, progress Progress) (result Exported, er
 			return result, failure
 		}
 		defer func() { err = cmp.Or(err, w.finishSegment(), w.out.Close()) }()
+		if _, err := w.before.isFrom(accounts); err != nil {
+			return result, fmt.Errorf("%s: %w; name a new file", path, err)
+		}
 		if err := w.resume(ctx, node); err != nil {
 			return result, fmt.Errorf("%s: %w", path, err)
 		}
 		writers, next = append(writers, w), min(next, w.next)
 	}
 	err = node.each(ctx, next, result.Block+1, e.Private != "", func(b *fetched) error {
+		if b.number == 0 && len(accounts) > 0 {
+			b.private = append(b.private, item{at(0, owner, 0), accounts[0].Hex()})
+		}
 		for _, w := range writers {
 			if err := w.addFetched(b); err != nil {
 				return err

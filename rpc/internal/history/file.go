@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 	"sort"
 	"strings"
 
@@ -106,7 +107,9 @@ func readFile(source io.ReaderAt) (f *file, err error) {
 		if s.items, err = openTable(source, start, s.ItemBytes); err == nil {
 			s.index, err = openTable(source, start+s.ItemBytes, s.IndexBytes)
 		}
-		if err != nil {
+		if errors.Is(err, io.EOF) {
+			return nil, fmt.Errorf("it is incomplete from block %d on, so copy or export it again", s.first)
+		} else if err != nil {
 			return nil, s.damaged(err)
 		}
 		s.end, f.segments = start+s.ItemBytes+s.IndexBytes, append(f.segments, s)
@@ -137,6 +140,19 @@ func (f *file) segmentOf(block uint64) *segment {
 func (f *file) get(p position) (json string, err error) {
 	err = f.segmentOf(p.block()).scan(p, p+1, func(i item) bool { json = i.json; return false })
 	return json, err
+}
+
+// isFrom reports whether a private file is from the node with these accounts, and fails if it is from another one. A node
+// without accounts cannot be told from others.
+func (f *file) isFrom(accounts []common.Address) (bool, error) {
+	if len(f.segments) == 0 || len(accounts) == 0 {
+		return false, nil
+	}
+	account, err := f.get(at(0, owner, 0))
+	if account != "" && !slices.Contains(accounts, common.HexToAddress(account)) {
+		return false, fmt.Errorf("it is the private history of another node, which has the account %s", account)
+	}
+	return account != "", err
 }
 
 // scan visits the items from one position to before another, until visit returns false.

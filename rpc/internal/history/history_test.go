@@ -55,6 +55,8 @@ func wantError(t *testing.T, err error, text string) {
 	}
 }
 
+func accountOf(node string) common.Address { return common.BytesToAddress([]byte(node)) }
+
 // replay serves a node's recorded answers, with some texts replaced, and at most ten in a batch.
 func replay(t *testing.T, node string, head uint64, changes ...string) string {
 	answers := map[string]string{}
@@ -62,6 +64,7 @@ func replay(t *testing.T, node string, head uint64, changes ...string) string {
 		answers[each.Get("0").Str+each.Get("1.0").Str] = strings.NewReplacer(changes...).Replace(each.Get("2").Raw)
 	}
 	answers["eth_getBlockByNumberlatest"] = answers[fmt.Sprintf("eth_getBlockByNumber%#x", head)]
+	answers["eth_accounts"] = fmt.Sprintf(`["%v"]`, accountOf(node))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		reqs, _, _ := jsonrpc.Parse(body)
@@ -207,6 +210,42 @@ func TestExportKeepsOtherFiles(t *testing.T) {
 	_, err = Export{Node: replay(t, "party", last), Private: exports + "/public.history"}.Run(t.Context(), silent)
 	if wantError(t, err, "mixed up"); !bytes.Equal(before, must(os.ReadFile(exports+"/public.history"))) {
 		t.Error("the file has changed")
+	}
+}
+
+func TestPrivateFileOfAnotherNodeIsRefusedAndCanBeReplaced(t *testing.T) {
+	own, others, n := t.TempDir(), t.TempDir(), startNode(t, "")
+	must(exportTo(own, replay(t, "party", last)))
+	must(exportTo(others, replay(t, "outsider", last)))
+	_, err := exportTo(others, replay(t, "party", last))
+	wantError(t, err, "another node")
+
+	must(0, add(n.Store, own+"/public.history"))
+	offer := func(exports string, isTrusted bool) (Added, error) {
+		content := bytes.NewReader(must(os.ReadFile(exports + "/ours.history")))
+		return n.Add(content, Offer{Trusted: isTrusted, accounts: []common.Address{accountOf("party")}}, silent)
+	}
+	_, err = offer(others, false)
+	wantError(t, err, "another node")
+	must(offer(others, true))
+	_, err = offer(recordedIn, false) // it names no account
+	wantError(t, err, "has another private history")
+	if !must(offer(own, false)).Changed || must(offer(own, false)).Changed {
+		t.Error("only the first offer changes the history")
+	}
+	if refusals := n.compare(t, "party"); refusals != nil {
+		t.Error(refusals)
+	}
+}
+
+func TestCutFileIsCalledIncomplete(t *testing.T) {
+	for _, name := range []string{"public.history", "ours.history"} {
+		s, whole := startNode(t, "").Store, must(os.ReadFile(recordedIn+name))
+		if name == "ours.history" {
+			must(0, add(s, recordedIn+"public.history"))
+		}
+		_, err := s.Add(bytes.NewReader(whole[:len(whole)-100]), Offer{}, silent)
+		wantError(t, err, "it is incomplete")
 	}
 }
 

@@ -23,6 +23,7 @@ const (
 	innerTransaction // the private transaction of a privacy marker
 	innerReceipt
 	innerPayload
+	owner // the first account of the node that a private file is from, at block 0
 )
 
 const (

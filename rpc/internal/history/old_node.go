@@ -101,6 +101,14 @@ func (n oldNode) askTogether(ctx context.Context, method string, params []string
 	return results, nil
 }
 
+// accounts returns the node's accounts, or none if it does not tell them.
+func (n oldNode) accounts(ctx context.Context) (accounts []common.Address) {
+	if found, err := n.ask(ctx, "eth_accounts", ""); err == nil {
+		json.Unmarshal([]byte(found[0]), &accounts)
+	}
+	return accounts
+}
+
 // A fetched block is proven, and has the answers that only this node gives.
 type fetched struct {
 	block

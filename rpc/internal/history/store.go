@@ -3,6 +3,7 @@ package history
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,12 +12,14 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/cryptfs"
@@ -131,6 +134,8 @@ type Offer struct {
 	Hash    string // of the old chain's last block, if the network knows it
 	Trusted bool   // the operator has exported the file, so that checksums are enough
 	Size    uint64 // 0 if it is unknown
+
+	accounts []common.Address // of this node
 }
 
 // Added is the result of an offer.
@@ -143,7 +148,7 @@ type Added struct {
 
 // Receive takes files until the listener is closed. A client sends a line with an [Offer], and then the file. So a private
 // history reaches a sealed node's disk only encrypted.
-func (s *Store) Receive(listener net.Listener) {
+func (p *Past) Receive(ctx context.Context, listener net.Listener) {
 	for {
 		conn, err := listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -160,7 +165,10 @@ func (s *Store) Receive(listener net.Listener) {
 				if line, _ := input.ReadSlice('\n'); json.Unmarshal(line, &offer) != nil {
 					return nil, errors.New("the request is incomplete")
 				}
-				return s.Add(io.TeeReader(input, &meter{progress, 0, offer.Size}), offer, progress)
+				if err := p.Geth.Call(ctx, &offer.accounts, "eth_accounts"); err != nil {
+					return nil, err
+				}
+				return p.Add(io.TeeReader(input, &meter{progress, 0, offer.Size}), offer, progress)
 			})
 			io.Copy(io.Discard, input) // unread data would reset the connection before the client has the answer
 		}()
@@ -175,11 +183,11 @@ type meter struct {
 
 func (m *meter) Write(p []byte) (int, error) {
 	m.done += uint64(len(p))
-	m.progress("copying, in MiB", m.done>>20, m.total>>20)
+	m.progress("copying", m.done>>20, m.total>>20)
 	return len(p), nil
 }
 
-// Add stores a file if it is the history of this chain. It replaces only a damaged one.
+// Add stores a file if it is the history of this chain. It replaces a public one only if that is damaged.
 func (s *Store) Add(source io.Reader, offer Offer, progress Progress) (result Added, err error) {
 	if result.Private, err = readFirstLine(source); err != nil {
 		return result, err
@@ -192,16 +200,22 @@ func (s *Store) Add(source io.Reader, offer Offer, progress Progress) (result Ad
 			return result, errors.New("the node needs the public history first")
 		}
 	}
-	if present := s.load(p); present.file == nil || present.verifyChecksums(progress) != nil {
+	present := s.load(p)
+	isWhole := present.file != nil && present.verifyChecksums(progress) == nil
+	if !isWhole || result.Private {
 		defer os.Remove(p.incoming())
 		f, err := s.store(p, io.MultiReader(strings.NewReader(firstLine(p.isPrivate)), source), progress)
 		if err == nil {
+			result.Changed = !isWhole || !slices.EqualFunc(f.segments, present.segments, func(a, b *segment) bool { return a.outline == b.outline })
 			err = check(f, offer, progress)
+		}
+		if err == nil && result.Private && !offer.Trusted {
+			err = checkOwner(f, offer.accounts, isWhole && result.Changed)
 		}
 		if err == nil {
 			err = cmp.Or(os.Rename(p.incoming(), p.path), s.load(p).err, syncDirectory(filepath.Dir(p.path)))
 		}
-		if result.Changed = true; err != nil {
+		if err != nil {
 			return result, err
 		}
 	}
@@ -231,6 +245,18 @@ func (s *Store) checkPublic(f *file, offer Offer, progress Progress) error {
 		err = a.segment(f.segments[i])
 	}
 	return err
+}
+
+// checkOwner keeps out another node's private file, with which this node would silently lack its own logs.
+func checkOwner(f *file, accounts []common.Address, replaces bool) error {
+	isOwn, err := f.isFrom(accounts)
+	if err == nil && replaces && !isOwn {
+		err = errors.New("the node has another private history")
+	}
+	if err != nil {
+		return fmt.Errorf("%w; if the file is this node's own, add --trust", err)
+	}
+	return nil
 }
 
 // checkPrivate compares the last header of each segment with the public file. No root covers private receipts.

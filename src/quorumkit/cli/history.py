@@ -74,14 +74,14 @@ def history() -> None:
     "files", nargs=-1, required=True, type=click.Path(path_type=Path, exists=True, dir_okay=False, allow_dash=True)
 )
 @click.option("--node", "named", multiple=True, metavar="NODE", help="Only this node.  [default: all of yours]")
-@click.option("--trust", is_flag=True, help="For your own export: verify checksums, and not each block again.")
+@click.option("--trust", is_flag=True, help="For your own export: check neither each block again, nor the owner.")
 @nodes_option
 @json_option
 def add(files: Sequence[Path], named: Sequence[str], trust: bool, nodes: OpenNetwork, as_json: bool) -> None:
     """Copy files of `quorumkit export history` to running nodes, which then answer for the old blocks.
 
     A node checks each block of the public file, so it may come from another member. `-` reads the standard input.
-    A node keeps the history that it has, unless that is damaged.
+    It refuses another node's private file. Its own replaces the one that it has.
 
     \b
     quorumkit history add public.history ours.history -d ledger

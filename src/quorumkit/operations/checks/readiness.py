@@ -160,8 +160,11 @@ async def _history(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[F
             what = "its private transactions" if has["public"] else "the blocks"
             effect = "refuses requests for them" if has["refuses"] else "shows them as empty, which misleads indexers"
             text = f"{nodes.label(name)} lacks {what} before block {int(has['firstBlock'], 16)}, and {effect}"
+            if alike := [nodes.label(each) for each, its in found.answers.items() if each != name and its == has]:
+                text += f"; the same holds for {', '.join(alike)}"
+            option = (f" --node {nodes.label(name)}" if has["public"] else "") + nodes.option
             other = f"set rpc.missing_history to {'empty' if has['refuses'] else 'refuse'}"
-            advice = f"run quorumkit history add FILE{nodes.option}, or {other}: docs/how-to/leave-goquorum.md"
+            advice = f"run quorumkit history add FILE{option}, or {other}: docs/how-to/leave-goquorum.md"
             return [Finding("history", "note", text, advice)]
     if found.failures:
         return [_unknown("history", nodes, next(iter(found.failures)))] if has_moved else []
