@@ -224,10 +224,11 @@ def processes_of(path: Path) -> list[psutil.Process]:
 def kill_all(path: Path) -> None:
     """Kills all processes of the network, like a power cut."""
     evidence.keep_if_failing()
-    for process in processes_of(path):
-        with contextlib.suppress(psutil.Error):
-            process.send_signal(signal.SIGKILL)
-            process.wait(TIMEOUT)
+    while processes := processes_of(path):  # a starting node may have begun another one meanwhile
+        for process in processes:
+            with contextlib.suppress(psutil.Error):
+                process.send_signal(signal.SIGKILL)
+                process.wait(TIMEOUT)
 
 
 def destroy(path: Path) -> None:
