@@ -122,8 +122,9 @@ def test_running_restarted_and_new_indexers_have_all_events(tmp_path, new, conse
             proxy = indexers.enter_context(proxy_of(node.url))
             kept = token.at(f"http://127.0.0.1:{proxy.server_port}")
             running = indexers.enter_context(running_ponder(ponder, kept, "running"))
+            token.assert_indexed(running)  # Ponder's start needs much processor time, so one starts at a time
             with running_ponder(ponder, kept, "restarted") as restarted:
-                token.assert_indexed(running, restarted)
+                token.assert_indexed(restarted)
                 token.transfer(node, 5)  # Ponder does not take these for final, and reads them again
                 token.assert_indexed(running, restarted)
             numbers = [1] if is_clique else [1, 2, 3]
@@ -134,8 +135,10 @@ def test_running_restarted_and_new_indexers_have_all_events(tmp_path, new, conse
             node = client_of(new, 1)
             proxy.target = node.url
         token.transfer(node, 3)
-        others = [indexers.enter_context(running_ponder(ponder, token.at(node.url), n)) for n in ("restarted", "new")]
-        token.assert_indexed(running, *others)
+        token.assert_indexed(running)
+    for name in ("restarted", "new"):
+        with running_ponder(ponder, token.at(node.url), name) as rows:
+            token.assert_indexed(rows)
     assert "crash recovery" in (ponder / "restarted.log").read_text().lower(), "it has kept its database"
     for number, answers in before.items():
         assert_same_answers(client_of(new, number).url, answers)

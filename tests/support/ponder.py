@@ -29,7 +29,9 @@ def running_ponder(path, tokens, name="ponder"):
     # With the address of a database in its environment, Ponder would use that one.
     environment = {"PATH": os.environ["PATH"], "PONDER_TELEMETRY_DISABLED": "1"}
     environment |= {"TOKENS": json.dumps(tokens), "NAME": name}
-    command = [path / "node_modules/.bin/ponder", "start", "--schema", "test", "-H", "127.0.0.1", "-p", str(port)]
+    # Optimising the WebAssembly of its database takes longer than a test gains by it.
+    program = ["node", "--liftoff-only", path / "node_modules/.bin/ponder"]
+    command = [*program, "start", "--schema", "test", "-H", "127.0.0.1", "-p", str(port)]
 
     def rows():
         assert ponder.poll() is None, "Ponder has exited"
