@@ -161,7 +161,7 @@ class Store:
         self._writing = asyncio.Lock()
         self._cipher = RowCipher(path)
         try:
-            private_directory(path.parent)
+            self._folder = private_directory(path.parent).stat()
             if path.with_name(REPAIR).exists():
                 self._repair()
             self._open()
@@ -485,9 +485,11 @@ class Store:
 
     async def rebuild(self) -> bool:
         """Replaces a damaged file with a copy of its rows, while writes wait. Returns False, and changes nothing, if a
-        row would be lost."""
+        row would be lost, or if the folder was replaced: it then belongs to a restored or new node."""
         async with self._writing:
             try:
+                if not os.path.samestat(self.path.parent.stat(), self._folder):
+                    return False
                 new = await asyncio.get_running_loop().run_in_executor(self._thread, self._copy, self._writer, copy_all)
             except (OSError, sqlite3.Error):
                 return False
@@ -504,7 +506,7 @@ class Store:
         """Closes the store after pending writes have finished."""
         if self._flush is not None:
             await self._flush
-        if self.path.parent.exists() and _file_ids(self.path) != self._file_ids:
+        if _file_ids(self.path) != self._file_ids:
             await self.rebuild()  # a deleted file can be read only until now
         async with self._writing:
             self._thread.shutdown()

@@ -1,6 +1,7 @@
 """A damaged payload store is noticed, and is rebuilt by itself only if that loses nothing."""
 
 import contextlib
+import shutil
 import sqlite3
 
 import pytest
@@ -66,6 +67,17 @@ async def test_deleted_store_is_written_again(path, probed):
         if probed:
             assert await StoreProbe(store).health() == HEALTHY
             assert path.exists()
+    async with opened(path) as store:
+        assert list(store.all()) == PAYLOADS
+
+
+async def test_store_is_not_written_into_the_folder_of_a_restored_node(tmp_path):
+    path = tmp_path / "node/payloads.sqlite"
+    async with opened(path) as left_running:
+        shutil.rmtree(path.parent)
+        async with opened(path) as restored:
+            await restored.put(*PAYLOADS)
+        assert (await StoreProbe(left_running).health())["damage"]
     async with opened(path) as store:
         assert list(store.all()) == PAYLOADS
 
