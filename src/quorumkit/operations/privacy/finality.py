@@ -10,7 +10,7 @@ from typing import Any
 
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.ethereum.rpc import expecting
-from quorumkit.model.health import problems_in
+from quorumkit.model.health import KEYS_OUTDATED, problems_in
 from quorumkit.model.problems import HELD_SECONDS
 from quorumkit.operations.governance.voting import Motion, Tally, decide, short
 from quorumkit.operations.privacy.private import TIMEOUT, call_party, fund_voters, time_limit, wait_for_success
@@ -96,9 +96,7 @@ async def void_motions(clients: Connections) -> list[VoidMotion]:
         raise next(iter(found.errors.values()))
     outdated = set()
     if any(status.get("held") for status in found.answers.values()):
-        outdated = {
-            node.name for node, each in problems_in(await clients.nodes.status()) if each.code == "keys_outdated"
-        }
+        outdated = {node.name for node, each in problems_in(await clients.nodes.status()) if each.code == KEYS_OUTDATED}
     by_id: dict[str, dict[str, _Hold]] = {}
     motions = []
     with expecting(_STATUS):
