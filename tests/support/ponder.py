@@ -5,7 +5,7 @@ import os
 import shutil
 import subprocess
 import urllib.request
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from support.networks import TIMEOUT
@@ -46,6 +46,8 @@ def running_ponder(path, tokens, name="ponder"):
     # Linux shares the processors between sessions (sched(7), autogroup). Each node has its own, all tests only one.
     options = {"cwd": path, "env": environment, "start_new_session": True}
     with log.open("w") as out, subprocess.Popen(command, stdout=out, stderr=out, **options) as ponder:
+        with suppress(PermissionError):  # in CI's control group, priorities count instead of sessions
+            os.setpriority(os.PRIO_PROCESS, ponder.pid, -10)
         try:
             yield rows
         finally:
