@@ -20,7 +20,7 @@ from quorumkit.engines.bft.bridge.abci_server import Server
 from quorumkit.engines.bft.bridge.engine_api import Geth, beacon_root, geth_rpc
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, GENESIS, CommittedFile
 from quorumkit.engines.bft.engine import COMETBFT
-from quorumkit.engines.bft.joining.sync import TRUSTED_DISTANCE, forget_blocks, mark_offline
+from quorumkit.engines.bft.joining.sync import TRUSTED_DISTANCE, forget_blocks, height_of, mark_offline
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.util.tasks import until
@@ -59,9 +59,9 @@ def grow_old(network: RunningNetwork, binary: Binary, blocks: int, *, present: S
     network.on_node("node stop", f"node{away}", "--yes")
     for number in present:  # a node without peers never counts as running
         eventually(partial(_has_run, network, number, blocks), f"node{number} has run the blocks", timeout=blocks)
-    # Joining nodes start from a block at a distance from the newest. Each transaction makes two heights.
+    # Joining nodes start from a block at a distance from the newest. A transaction makes one height or two.
     account = network.reported()[first.name]["account"]
-    for _ in range(TRUSTED_DISTANCE // 2 + 10):
+    while height_of(first) < height + TRUSTED_DISTANCE + 20:
         before = network.height(present[0])
         network.ask(present[0], "eth_sendTransaction", {"from": account, "to": account})
         eventually(lambda before=before: network.height(present[0]) > before, "the next block")
