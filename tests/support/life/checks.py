@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import time
 
 from quorumkit.errors import RpcError
@@ -150,4 +151,8 @@ def check_private_contract(model, contract, operators, random):
             with contextlib.suppress(RpcError):  # it may refuse to show its old state
                 assert value_at(each, contract.address) != contract.value, f"{each.name} still follows {contract}"
         elif each not in parties:
-            assert value_at(each, contract.address) is None, f"{each.name} has {contract}"
+            try:
+                assert value_at(each, contract.address) is None, f"{each.name} has {contract}"
+            except RpcError as error:  # a new node cannot know whether an absent member has payloads without tags
+                if not any(re.search(rf"{name} \S+ has not answered", error.message) for name in model.away):
+                    raise
