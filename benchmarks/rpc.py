@@ -24,7 +24,7 @@ from typing import Any
 
 from measuring import Table, options, processor_seconds, ratios, rounds_of, run, running_network, skip, spread
 from quorumkit import open_network
-from quorumkit.engines.bft.cometbft_files import GETH_IPC
+from quorumkit.engines.bft.paths import GETH_IPC
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, found_at_head

@@ -2,7 +2,8 @@
 
 import pytest
 
-from quorumkit.model.directory import NetworkDirectory, write_fields
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.spec_writing import write_fields
 from support.compose_projects import quorumkit
 
 

@@ -13,7 +13,8 @@ import pytest
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT, RPC_SOCKET, SIGNED, VALIDATOR, validator_address
+from quorumkit.engines.bft.keys import LAST_HEIGHT, SIGNED, VALIDATOR, validator_address
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.model.node_record import read_record
 from support.networks import RunningNetwork, brought_up, destroy, eventually, quorumkit
 
@@ -33,11 +34,14 @@ def backup(bank: RunningNetwork) -> tuple[Path, str, int]:
     """The backup file, a contract created before it, and the contract's block number."""
     verified = bank.verify()
     file = bank.path.parent / "bank.backup"
-    before = bank.height()
+    before = bank.clients()
     made = quorumkit("backup", bank.path, "--to", file, "--online", "--json", env=ENVIRONMENT)
     assert made.code == 0, made.err
     assert (made.json["stopped"], made.json["stood_still"], made.json["warning"]) == ([], False, None)
-    assert bank.height() > before + 1  # blocks continued
+    assert bank.clients() == before, "no client was restarted"
+    # The backup can take less than two blocks, and the tests need one that is older than the chain.
+    height = bank.height()
+    eventually(lambda: bank.height() > height + 1, "blocks continue")
     return file, verified["contract"], verified["block"]
 
 

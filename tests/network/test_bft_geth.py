@@ -15,7 +15,7 @@ from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.bridge import engine_api
 from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Payload
 from quorumkit.engines.bft.bridge.execution import Execution
-from quorumkit.engines.bft.cometbft_files import CommittedFile
+from quorumkit.engines.bft.committed import CommittedFile
 from quorumkit.errors import RpcError
 from support.bft_geth import RealGeth
 from support.waiting import until

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import SIGNED
+from quorumkit.engines.bft.keys import SIGNED
 from support.networks import eventually, quorumkit
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]

@@ -13,10 +13,10 @@ import pytest
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.bridge import application
 from quorumkit.engines.bft.bridge.proposal import Times
-from quorumkit.engines.bft.cometbft_files import RPC_SOCKET
 from quorumkit.engines.bft.joining import sync
 from quorumkit.engines.bft.light.light_client import ask_by_http
 from quorumkit.engines.bft.light.light_server import LightServer
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.util.addresses import Endpoint
 from support.bft_network import BftNetwork, BftNode
 from support.ports import free_ports

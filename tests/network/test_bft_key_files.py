@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from quorumkit.engines.base import Binary
-from quorumkit.engines.bft.cometbft_files import KEYS, node_id
+from quorumkit.engines.bft.keys import KEYS, node_id
 from quorumkit.model.node_keys import generate_secrets, write_secrets
 
 pytestmark = pytest.mark.network

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import GETH_IPC
+from quorumkit.engines.bft.paths import GETH_IPC
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from quorumkit.ethereum.contracts import token_contract
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc

@@ -8,7 +8,7 @@ import time
 import psutil
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE
+from quorumkit.engines.bft.committed import COMMITTED_FILE
 from quorumkit.faults.linux import shift_clock
 from support.networks import eventually
 

@@ -14,7 +14,8 @@ from nacl.signing import SigningKey
 
 from quorumkit.duties.extension import INTERVAL
 from quorumkit.engines.bft.cometbft import comet_session
-from quorumkit.engines.bft.cometbft_files import RPC_SOCKET, SIGNED, VALIDATOR_KEY
+from quorumkit.engines.bft.keys import SIGNED, VALIDATOR_KEY
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from support import cells
 from support.members import edit_spec, own_status, running_members, send, waiting_for
 from support.networks import TIMEOUT, begin, brought_up, destroy, eventually, quorumkit

@@ -8,7 +8,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import IDLE, SIGNED, skips_up_to
+from quorumkit.engines.bft.keys import SIGNED, skips_up_to
+from quorumkit.engines.bft.paths import IDLE
 from quorumkit.model.node_record import read_record
 from support.networks import eventually
 

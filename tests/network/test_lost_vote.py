@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import SIGNED
+from quorumkit.engines.bft.keys import SIGNED
 from support.networks import eventually, quorumkit
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]

@@ -12,7 +12,8 @@ import pytest
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.contracts import token_contract
 from quorumkit.migration.contracts import contracts_in
-from quorumkit.model.directory import NetworkDirectory, write_fields
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.spec_writing import write_fields
 from support.consortium_migration import old_consortium
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.migration import STORAGE, deploy, key, send, values
@@ -283,6 +284,10 @@ def test_forgotten_hashes_wrong_port_and_regulator_are_noticed(tmp_path, new):
         old.up()
         eventually(lambda: is_known(1) and is_known(2), "the repaired index")
         run("migrate", old.path, new.path)
+        ours = tmp_path / "ours.history"
+        run("export", "history", *source, "--output", tmp_path / "public.history", "--private-output", ours)
+    assert "of another node" in new.on_node("history add --node node2", ours, code=1).err
+    new.on_node("history add --node node1", ours)
     assert new.ask(2, "eth_getTransactionReceipt", receipt["transactionHash"]) == receipt
     send(new, 1, [], to=contract, data=STORAGE.set_data(2))
     later = deploy(new, 1, [], STORAGE.deploy_data(3))

@@ -17,11 +17,12 @@ import psutil
 import pyrage
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT, SIGNED
+from quorumkit.engines.bft.keys import LAST_HEIGHT, SIGNED
 from quorumkit.errors import RpcError
-from quorumkit.model.directory import NetworkDirectory, write_fields
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.engine import engine_profile
 from quorumkit.model.node_record import read_record
+from quorumkit.model.spec_writing import write_fields
 from support.commands import COMMAND
 from support.key_services import files_with, program_service, secrets_of
 from support.networks import TIMEOUT, brought_up, eventually, quorumkit

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from quorumkit.engines.base import Binary
-from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT
+from quorumkit.engines.bft.keys import LAST_HEIGHT
 from quorumkit.engines.bft.recovery.signing_height import last_signed
 from quorumkit.model.engine import engine_profile
 from support.command_table import check_commands

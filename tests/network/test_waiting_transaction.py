@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import GETH_IPC
+from quorumkit.engines.bft.paths import GETH_IPC
 from quorumkit.ethereum.rpc import IpcRpc
 from support.networks import eventually
 

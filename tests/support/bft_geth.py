@@ -15,7 +15,7 @@ from typing import Any
 from coincurve import PrivateKey
 from Crypto.Hash import keccak
 
-from quorumkit.engines.bft.cometbft_files import GETH_IPC
+from quorumkit.engines.bft.paths import GETH_IPC
 from support.ports import free_ports
 
 CHAIN_ID = 1337

@@ -23,7 +23,7 @@ from nacl.signing import SigningKey
 
 from quorumkit.engines.bft.bridge.application import Application
 from quorumkit.engines.bft.bridge.service import BridgeSettings, run_bridge
-from quorumkit.engines.bft.cometbft_files import ABCI_SOCKET, RPC_SOCKET
+from quorumkit.engines.bft.paths import ABCI_SOCKET, RPC_SOCKET
 from quorumkit.engines.geth_common.engine import GethEngine
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.util.files import private_directory

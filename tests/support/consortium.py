@@ -8,11 +8,11 @@ import math
 from dataclasses import replace
 from types import SimpleNamespace
 
-from quorumkit.engines.bft.cometbft_files import VALIDATOR
 from quorumkit.engines.bft.governance.open_votes import publish_open_votes
 from quorumkit.engines.bft.governance.reading import (
     GovernanceReader,
 )
+from quorumkit.engines.bft.keys import VALIDATOR
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NodeError

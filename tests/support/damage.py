@@ -22,7 +22,8 @@ from pathlib import Path
 import psutil
 import pyrage
 
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, SIGNED
+from quorumkit.engines.bft.committed import COMMITTED_FILE
+from quorumkit.engines.bft.keys import SIGNED
 from support import cells
 from support.commands import COMMAND
 from support.members import own_status, send

@@ -18,9 +18,10 @@ from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.bridge.abci_pb2 import ResponseInfo, ResponseInitChain
 from quorumkit.engines.bft.bridge.abci_server import Server
 from quorumkit.engines.bft.bridge.engine_api import Geth, beacon_root, geth_rpc
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, GENESIS, CommittedFile
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
 from quorumkit.engines.bft.engine import COMETBFT
 from quorumkit.engines.bft.joining.sync import TRUSTED_DISTANCE, forget_blocks, height_of, mark_offline
+from quorumkit.engines.bft.paths import GENESIS
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.util.tasks import until

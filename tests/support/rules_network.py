@@ -14,13 +14,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import VALIDATOR, light_urls, validator_address
 from quorumkit.engines.bft.driver import BftDriver
 from quorumkit.engines.bft.governance import expulsions, rules_client, validators_client
 from quorumkit.engines.bft.governance.reading import (
     GovernanceReader,
 )
+from quorumkit.engines.bft.keys import VALIDATOR, validator_address
 from quorumkit.engines.bft.light.light_client import Height
+from quorumkit.engines.bft.peers import light_urls
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.engines.node_files import record_of

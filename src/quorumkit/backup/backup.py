@@ -38,12 +38,10 @@ from quorumkit.backup.places import Series, as_folder, delete_unfinished
 from quorumkit.backup.snapshot import snapshot_of
 from quorumkit.engines.base import BackupRules, engine_of
 from quorumkit.errors import CorruptFileError, NodeError, UsageError
-from quorumkit.model.directory import (
-    NetworkDirectory,
-    locked,
-    read_network_id,
-)
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.network import Network
+from quorumkit.model.network_id import read_network_id
 from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.node.prepare import genesis_of, state_file_of

@@ -10,13 +10,11 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from quorumkit.engines.base import BackupRules
 from quorumkit.errors import CorruptFileError
-from quorumkit.model.directory import (
-    GENESIS_VALIDATORS_NAME,
-    NETWORK_ID_NAME,
-    NetworkDirectory,
-)
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.genesis_state import STATE_NAME
+from quorumkit.model.genesis_validators import GENESIS_VALIDATORS_NAME
 from quorumkit.model.network import node_name
+from quorumkit.model.network_id import NETWORK_ID_NAME
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.prepare import read_genesis
 from quorumkit.operations.lifecycle.pins import PINS_NAME

@@ -12,15 +12,12 @@ from typing import Any
 from quorumkit.errors import UsageError
 from quorumkit.membership.exchange import derive_genesis
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.directory import (
-    NETWORK_ID_NAME,
-    NetworkDirectory,
-    ensure_network_id,
-    write_fields,
-)
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.network_id import NETWORK_ID_NAME, ensure_network_id
 from quorumkit.model.node_keys import load_identity
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_writing import write_fields
 from quorumkit.util.files import (
     sha256_of,
 )

@@ -37,12 +37,10 @@ from quorumkit.engines.base import engine_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, QuorumkitError, UsageError
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.directory import (
-    NetworkDirectory,
-    locked,
-    read_network_id,
-)
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.network import node_name, node_names
+from quorumkit.model.network_id import read_network_id
 from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME

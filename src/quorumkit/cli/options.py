@@ -441,7 +441,7 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     """Opens the network that the values of `spec_options` describe. Writes only the mnemonic, `genesis.state`, and
     the keys that a member brings."""
     from quorumkit.migration.first_state import default_fields, warnings_about, warnings_about_alloc
-    from quorumkit.model.directory import locked
+    from quorumkit.model.directory_lock import locked
     from quorumkit.model.network import node_names
     from quorumkit.model.spec_warnings import cautions, ignored_fields
     from quorumkit.operations.applications.developer_accounts import AccountOptions, add_developer_accounts

@@ -35,7 +35,8 @@ from quorumkit.migration.old_manager import OldManager
 from quorumkit.migration.plan import Plan, plan_contracts
 from quorumkit.migration.report import Finding, Report
 from quorumkit.migration.times import TimeChoices, convert_file, time_findings
-from quorumkit.model.directory import NetworkDirectory, locked
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.network import Node
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.exports.alloc import copy_state

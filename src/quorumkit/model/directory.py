@@ -1,53 +1,31 @@
-"""The network directory: its paths, lock, network id, and changes to its spec."""
+"""The network directory: its paths, and the network in it."""
 
 from __future__ import annotations
 
 import contextlib
-import io
-import json
 import os
-import re
-import secrets
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
-from pydantic import TypeAdapter, ValidationError
-
-from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError, NotANetworkError, NotRunningError, SpecError
+from quorumkit.errors import CorruptFileError, NewerFormatError, NotANetworkError, NotRunningError, SpecError
 from quorumkit.model.genesis_state import STATE_NAME
-from quorumkit.model.large_alloc import cut_accounts, insert_accounts, load_spec_text
+from quorumkit.model.genesis_validators import GENESIS_VALIDATORS_NAME, read_genesis_validators
 from quorumkit.model.members import NO_ACCOUNT, MemberNetwork
 from quorumkit.model.network import Network, Node, node_name, node_names, own_ordinals, plan, ports_in
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord, PeerRecord, made_with, read_record
-from quorumkit.model.recipients import usable_keys
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.model.spec_edits import note_edits
 from quorumkit.model.spec_file import (
-    SCHEMA_NAME,
     SPEC_NAME,
-    changed_spec,
-    parse_spec,
     read_spec,
-    set_fields,
-    spec_to_yaml,
 )
-from quorumkit.model.spec_sections import NodesSpec
 from quorumkit.util.addresses import HttpUrl
 from quorumkit.util.files import (
-    PARTIAL,
     close_to_others,
-    read_json,
-    state_directory,
-    to_json,
-    write_atomic,
-    write_if_changed,
 )
-from quorumkit.util.text import MAX_DATA_SIZE, read_path_variable, read_text
+from quorumkit.util.text import read_path_variable
 
 DEFAULT_DIRECTORY = "mynet"
 
@@ -348,213 +326,3 @@ def recorded_validators(directory: NetworkDirectory) -> int | None:
         return sum(read_record(node).role == "validator" for node in nodes) or None
     except (CorruptFileError, NewerFormatError):
         return None
-
-
-# The directory's lock: only one command at a time may write to a network directory.
-
-
-_LOCK_TIMEOUT = 30.0  # seconds
-
-
-@contextmanager
-def locked(directory: NetworkDirectory) -> Iterator[None]:
-    """Holds the lock of a network directory.
-
-    Raises:
-        NotANetworkError: the directory is not empty and not a network.
-        NodeError: another command held the lock for 30 s.
-    """
-    from filelock import FileLock, Timeout
-
-    path = directory.path
-    if path.exists() and not directory.exists():
-        if not path.is_dir():
-            raise NotANetworkError(f"{path}: not a directory", hint="choose another path")
-        known = {directory.state.name, directory.nodes.name, directory.mnemonic.name, STATE_NAME}
-        foreign = sorted(
-            entry.name for entry in path.iterdir() if entry.name not in known and not entry.name.endswith(PARTIAL)
-        )
-        # Checks again, as another command may have created the network in between; it writes the spec first.
-        if foreign and not directory.exists():
-            directory.check_spec_is_not_lost()
-            raise NotANetworkError(
-                f"{path}: not a network, and not empty ({', '.join(foreign[:3])}{' …' if len(foreign) > 3 else ''})",
-                hint="choose a new or empty directory",
-            )
-    path.mkdir(parents=True, exist_ok=True)
-    state_directory(directory.state)
-    try:
-        with FileLock(directory.state / "directory.lock", timeout=_LOCK_TIMEOUT):
-            yield
-    except Timeout:
-        raise NodeError(
-            f"{path}: another quorumkit command is changing this network",
-            hint="wait for that command to finish, or stop it",
-        ) from None
-
-
-# `founders.json`: the validators of the first block. It is written together with the genesis, so that the genesis and
-# each node's files can be created again after a validator was removed or replaced. It contains no secrets.
-
-
-GENESIS_VALIDATORS_NAME = "founders.json"
-_HINT = "restore it from a backup"
-
-
-def genesis_validators_json(genesis_validators: Sequence[PublicIdentity]) -> bytes:
-    """The content of founders.json; `genesis_validators` are by ordinal."""
-    return to_json({"founders": TypeAdapter(list[PublicIdentity]).dump_python(list(genesis_validators), mode="json")})
-
-
-def read_genesis_validators(path: Path, nodes: NodesSpec) -> list[PublicIdentity] | None:
-    """Reads the validators of the first block. Returns None if the file does not exist, as in networks of earlier
-    versions: then the current validators are those of the first block.
-
-    Raises:
-        CorruptFileError: the file is damaged, or it is missing although validators were removed.
-    """
-    try:
-        value = read_json(path, what="list of genesis validators", hint=_HINT)
-        return TypeAdapter(list[PublicIdentity]).validate_json(json.dumps(value["founders"]))
-    except FileNotFoundError:
-        if any(ordinal <= nodes.validators for ordinal in nodes.removed):
-            raise CorruptFileError(
-                f"{path}: the file is missing, but needed, as nodes.removed names validators of the first block",
-                hint=_HINT,
-            ) from None
-        return None
-    except (ValidationError, KeyError, TypeError):
-        raise CorruptFileError(f"{path}: not a list of genesis validators", hint=_HINT) from None
-
-
-# The network id: a random id in the network directory. All outside resources of the network are labelled with it.
-#
-# Two networks may have the same name. A volume, claim or release with the network's name belongs to the network only if
-# it also has the network's id.
-
-
-NETWORK_ID_NAME = "network-id"
-DOCKER_LABEL = "org.quorumkit.network"
-KUBERNETES_LABEL = "quorumkit.org/network"
-
-_BYTES = 8
-_PATTERN = re.compile(r"[0-9a-f]{16}")
-
-
-def read_network_id(directory: Path) -> str | None:
-    """Reads the network id; None if the network was created before ids existed.
-
-    Raises:
-        CorruptFileError: the file does not contain an id.
-    """
-    path = directory / NETWORK_ID_NAME
-    try:
-        text = path.read_text(encoding="utf-8").strip()
-    except FileNotFoundError:
-        return None
-    except UnicodeDecodeError:
-        text = ""
-    if not _PATTERN.fullmatch(text):
-        raise CorruptFileError(
-            f"{path}: not a network id (16 hexadecimal digits)",
-            hint="restore it from a backup: without it, Quorumkit cannot tell which volumes and claims "
-            "belong to this network. If the nodes are processes on this machine, remove the file: a new id is created",
-        )
-    return text
-
-
-def ensure_network_id(directory: Path) -> str:
-    """Returns the network id, and creates it if it is missing. The caller must hold the directory's lock.
-
-    Raises:
-        CorruptFileError: see `read_network_id`.
-    """
-    existing = read_network_id(directory)
-    if existing is not None:
-        return existing
-    # Starts with a letter, so that YAML parsers do not read the id as a number.
-    network_id = secrets.choice("abcdef") + secrets.token_hex(_BYTES)[1:]
-    write_atomic(directory / NETWORK_ID_NAME, f"{network_id}\n".encode())
-    return network_id
-
-
-# Writes `quorumkit.yaml`, and next to it the schema that its first line names.
-
-
-_SCHEMA = Path(__file__).parent / SCHEMA_NAME
-
-
-def ensure_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
-    """Writes the spec if there is none, and this version's schema for editors. The caller must hold the directory's
-    lock."""
-    _check_recipients(directory, spec)
-    for leftover in directory.state.glob(
-        f".{SCHEMA_NAME}.*{PARTIAL}"
-    ):  # only the schema's: running programs also write here
-        leftover.unlink(missing_ok=True)
-    write_if_changed(directory.state / SCHEMA_NAME, _SCHEMA.read_bytes())
-    if not directory.exists():
-        write_atomic(directory.spec, spec_to_yaml(spec))
-    elif read_spec(directory.spec).consensus.kind != (kind := directory.read_spec().consensus.kind):
-        # The network was created when the default kind was another one. New nodes that read the file need the kind as
-        # well.
-        write_fields(directory, {"consensus.kind": kind})
-    note_edits(directory.state, spec)
-
-
-def _check_recipients(directory: NetworkDirectory, spec: NetworkSpec) -> None:
-    """Refuses keys that would open nothing. A node that has them already must still start, and its backups fail."""
-    given = {
-        "backup.recipients": spec.backup.recipients if spec.backup else (),
-        "keys.offline": (spec.keys.offline,) if spec.keys and spec.keys.offline else (),
-    }
-    for field, texts in given.items():
-        try:
-            usable_keys(texts)
-        except ValueError as error:
-            records = "".join(path.read_text("utf-8", "replace") for path in directory.nodes.glob(f"*/{RECORD_NAME}"))
-            if not all(json.dumps(text) in records for text in texts):
-                raise SpecError(f"{field}: {error}", hint="create a key pair with age-keygen") from None
-
-
-def write_nodes(directory: NetworkDirectory, nodes: NodesSpec, *, dry_run: bool = False) -> NetworkSpec:
-    """Writes the numbers and lists of nodes to the spec: see `write_fields`."""
-    counts = {"nodes.validators": nodes.validators, "nodes.observers": nodes.observers}
-    lists = {f"nodes.{name}": [*getattr(nodes, name)] or None for name in ("removed", "denied")}
-    return write_fields(directory, {**counts, **lists}, dry_run=dry_run)
-
-
-def write_fields(directory: NetworkDirectory, fields: Mapping[str, Any], *, dry_run: bool = False) -> NetworkSpec:
-    """Changes fields of the spec, by dotted path, and keeps the rest of the file as the user wrote it. None removes a
-    field. The caller must hold the directory's lock. `dry_run` only checks the change, and returns the changed spec.
-
-    Raises:
-        SpecError: the file's YAML cannot be edited automatically; the hint names the change to make.
-    """
-    from ruamel.yaml import YAML
-    from ruamel.yaml.error import YAMLError
-
-    expected = changed_spec(directory.read_spec(), fields)
-    yaml = YAML()
-    yaml.preserve_quotes = True
-    yaml.width = 4096
-    yaml.indent(mapping=2, sequence=4, offset=2)
-    text = io.StringIO()
-    try:
-        rest, alloc = cut_accounts(read_text(directory.spec, max_size=MAX_DATA_SIZE))
-        value = yaml.load(rest)
-        set_fields(value, fields)
-        yaml.dump(value, text)
-        content = insert_accounts(text.getvalue(), alloc or {})
-        written = parse_spec(load_spec_text(content), made_with=directory.made_with)
-    except (YAMLError, SpecError, AttributeError, TypeError):
-        written = None
-    if written != expected:
-        changes = ", ".join(f"{path}: {value}" for path, value in fields.items() if value is not None)
-        raise SpecError(
-            f"{directory.spec}: its YAML cannot be edited automatically",
-            hint=f"edit the file yourself and set {changes}",
-        )
-    if not dry_run:
-        write_atomic(directory.spec, content.encode())
-    return written

@@ -16,13 +16,16 @@ from quorumkit.engines.base import engine_of
 from quorumkit.engines.node_files import check_state_scheme, record_of, render_genesis
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, GenesisMismatchError, NewerFormatError, NodeError, WaitTimeoutError
-from quorumkit.model.directory import NetworkDirectory, ensure_network_id, ensure_spec, locked
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.drift import check_drift
 from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names, plan
+from quorumkit.model.network_id import ensure_network_id
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_writing import ensure_spec
 from quorumkit.platforms.identities import has_node_records, keep_join_secret, matches_records
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.storage import forget_restored

@@ -11,8 +11,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from quorumkit.errors import NodeError, QuorumkitError
-from quorumkit.model.directory import NetworkDirectory, read_network_id
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_name
+from quorumkit.model.network_id import read_network_id
 from quorumkit.model.node_directory import directory_at
 from quorumkit.model.node_keys import load_identity
 from quorumkit.model.node_record import RECORD_NAME, read_record

@@ -7,7 +7,9 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from quorumkit.errors import CorruptFileError
-from quorumkit.model.directory import NetworkDirectory, read_genesis_validators, read_network_id
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.genesis_validators import read_genesis_validators
+from quorumkit.model.network_id import read_network_id
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.util.addresses import Enode

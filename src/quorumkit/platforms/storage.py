@@ -19,8 +19,9 @@ from pathlib import Path, PurePosixPath
 from typing import IO, cast
 
 from quorumkit.errors import NodeError, UsageError
-from quorumkit.model.directory import NETWORK_ID_NAME, NetworkDirectory
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.key_files import KINDS, NODEKEY, key_files
+from quorumkit.model.network_id import NETWORK_ID_NAME
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.util.commands import not_on_path, reason_in, running, start
 from quorumkit.util.files import PARTIAL, remove_tree, sha256_of

@@ -18,10 +18,12 @@ from quorumkit.backup.contents import BackupSummary
 from quorumkit.backup.file import About, DecryptionKeys, Lock, key_for_recipients, write_encrypted
 from quorumkit.backup.restore import check_backup, restore_network, restore_nodes
 from quorumkit.cli.main import run
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, LAST_HEIGHT, SIGNED, CommittedFile
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
+from quorumkit.engines.bft.keys import LAST_HEIGHT, SIGNED
 from quorumkit.errors import CorruptFileError, NodeError, NotANetworkError, QuorumkitError, UsageError
-from quorumkit.model.directory import NetworkDirectory, read_network_id
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import NodeEndpoints
+from quorumkit.model.network_id import read_network_id
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.base import Command, Storage

@@ -12,7 +12,8 @@ import pytest
 from quorumkit.engines.base import Binary, engine_of
 from quorumkit.engines.bft.bridge import recovery
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT
-from quorumkit.engines.bft.cometbft_files import CAUGHT_UP, COMMITTED_FILE, GETH_IPC
+from quorumkit.engines.bft.committed import COMMITTED_FILE
+from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import ProcessSpec, client_of
 from quorumkit.errors import SpecError

@@ -18,7 +18,8 @@ from hexbytes import HexBytes
 
 from quorumkit.engines.base import Validator, ValidatorSet, Vote, driver_of
 from quorumkit.engines.bft.accounts import own_transactions
-from quorumkit.engines.bft.cometbft_files import RPC_SOCKET, VALIDATOR, validator_address
+from quorumkit.engines.bft.keys import VALIDATOR, validator_address
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.engines.bft.validators.validator_contract import ADDRESS, genesis_account
 from quorumkit.engines.bft.validators.validator_contract import Validator as Seat
 from quorumkit.engines.node_files import record_of

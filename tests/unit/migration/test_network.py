@@ -17,8 +17,9 @@ from quorumkit.engines.node_files import record_of
 from quorumkit.engines.transaction_managers import TM_SOCKET
 from quorumkit.errors import RpcError
 from quorumkit.migration import new_network
-from quorumkit.model.directory import NetworkDirectory, write_fields
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.genesis_state import write_whole_genesis
+from quorumkit.model.spec_writing import write_fields
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.base import Route
 from quorumkit.util.files import mark_in_use

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import KEYS
+from quorumkit.engines.bft.keys import KEYS
 from quorumkit.errors import CorruptFileError
 from quorumkit.model.node_keys import (
     KEYSTORE,

@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from quorumkit.errors import SpecError
-from quorumkit.model.directory import NetworkDirectory, write_fields
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.large_alloc import cut_accounts, load_spec_text
 from quorumkit.model.spec_file import parse_spec, spec_to_yaml
+from quorumkit.model.spec_writing import write_fields
 from quorumkit.model.values import load_yaml
 
 FIRST, SECOND, THIRD = ("0x" + digits * 20 for digits in ("11", "22", "33"))

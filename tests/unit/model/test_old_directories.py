@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from quorumkit.cli.main import run
-from quorumkit.engines.bft.cometbft_files import has_signed
+from quorumkit.engines.bft.keys import has_signed
 from quorumkit.engines.node_files import render_genesis
 from quorumkit.errors import EngineError, NodeError
 from quorumkit.loadtest.report import report_of

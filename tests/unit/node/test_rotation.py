@@ -10,7 +10,7 @@ import pytest
 
 from quorumkit.engines.bft import rotation as bft
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import KEYS, SIGNED, VALIDATOR, validator_address
+from quorumkit.engines.bft.keys import KEYS, SIGNED, VALIDATOR, validator_address
 from quorumkit.errors import CorruptFileError, NodeError
 from quorumkit.ethereum.accounts import FUNDING_GAS
 from quorumkit.model.directory import NetworkDirectory

@@ -14,7 +14,7 @@ import pyrage
 import pytest
 
 from quorumkit.cli.main import run
-from quorumkit.engines.bft.cometbft_files import KEYS, VALIDATOR_KEY
+from quorumkit.engines.bft.keys import KEYS, VALIDATOR_KEY
 from quorumkit.engines.process_spec import KeyFile
 from quorumkit.errors import CorruptFileError, KeyServiceError, NewerFormatError, NodeError
 from quorumkit.model import key_files, seal

@@ -9,8 +9,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from quorumkit.errors import GenesisMismatchError, NodeError, NotRunningError, UsageError, WaitTimeoutError
-from quorumkit.model.directory import NetworkDirectory, read_network_id
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_name
+from quorumkit.model.network_id import read_network_id
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec

@@ -19,7 +19,7 @@ import pytest
 
 from quorumkit.cli.main import run
 from quorumkit.cli.programs import run_
-from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT
+from quorumkit.engines.bft.keys import LAST_HEIGHT
 from quorumkit.engines.bft.recovery.signing_height import last_signed
 from quorumkit.errors import CorruptFileError, NotRunningError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -100,6 +100,7 @@ def program(node: Path, monkeypatch: pytest.MonkeyPatch) -> Program:
     program = Program(node)
     monkeypatch.setattr(single_node, "program_of", lambda _: program)
     monkeypatch.setattr(single_node, "installer_of", lambda *_: FakeInstaller())
+    monkeypatch.setattr(single_node, "installer_for", lambda *_: FakeInstaller())
     return program
 
 

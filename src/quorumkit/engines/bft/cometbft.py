@@ -26,7 +26,8 @@ import orjson
 
 from quorumkit.engines.base import ClientEvents, ConsensusStatus
 from quorumkit.engines.bft.catch_up import Fetching
-from quorumkit.engines.bft.cometbft_files import PEER, names_of, node_id, peers_of
+from quorumkit.engines.bft.keys import PEER, node_id
+from quorumkit.engines.bft.peers import names_of, peers_of
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, bounded_body, expecting, parse_answer, result_of
 from quorumkit.model.node_status import FETCHED
@@ -223,9 +224,9 @@ async def comet_session(
     import aiohttp
 
     with short_socket_path(socket) as name:
-        async with aiohttp.ClientSession(
-            connector=aiohttp.UnixConnector(path=name, limit=1), timeout=aiohttp.ClientTimeout(total=timeout)
-        ) as session:
+        # CometBFT closes a connection after 10 idle seconds, and a request that is sent just then fails.
+        connector = aiohttp.UnixConnector(path=name, limit=1, keepalive_timeout=1.0)
+        async with aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(total=timeout)) as session:
             yield CometSession(session, maximum)
 
 

@@ -13,7 +13,6 @@ from quorumkit.engines.base import (
     NetworkContract,
     ValidatorSet,
 )
-from quorumkit.engines.bft.cometbft_files import GETH_IPC
 from quorumkit.engines.bft.governance.network_contracts import network_contracts
 from quorumkit.engines.bft.governance.reading import (
     chain_rules,
@@ -22,6 +21,7 @@ from quorumkit.engines.bft.governance.rules_client import change_rules, fork_sup
 from quorumkit.engines.bft.governance.validators_client import propose, validators_of
 from quorumkit.engines.bft.light.peer_chains import compare_chains
 from quorumkit.engines.bft.monitor import BftMonitor
+from quorumkit.engines.bft.paths import GETH_IPC
 from quorumkit.engines.bft.recovery import recovery_plans
 from quorumkit.engines.bft.recovery.halts import resume_voting
 from quorumkit.engines.bft.state import BftState

@@ -14,23 +14,10 @@ from quorumkit.engines.base import BackupRules, Binary, Engine
 from quorumkit.engines.bft.bridge.block_size import check_time
 from quorumkit.engines.bft.catch_up import buffer_flags
 from quorumkit.engines.bft.client_arguments import pool_limit, uses_geth_log_index
-from quorumkit.engines.bft.cometbft_files import (
-    CAUGHT_UP,
-    GETH_IPC,
-    IDLE,
-    KEYS,
-    LAST_HEIGHT,
-    LIGHT_PORT,
-    NO_KEYS,
-    NODE_KEY,
-    PORT,
-    RPC_SOCKET,
-    SIGNED,
-    SIGNER_SOCKET,
-    VALIDATOR_KEY,
-    signing_state,
-)
 from quorumkit.engines.bft.fork_time import fork_flags
+from quorumkit.engines.bft.keys import KEYS, LAST_HEIGHT, NODE_KEY, SIGNED, VALIDATOR_KEY, signing_state
+from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC, IDLE, NO_KEYS, RPC_SOCKET, SIGNER_SOCKET
+from quorumkit.engines.bft.peers import LIGHT_PORT, PORT
 from quorumkit.engines.bft.validators.validator_contract import MAX_VALIDATORS
 from quorumkit.engines.bft.versions.version_files import note_rejection, read_versions
 from quorumkit.engines.geth_common.engine import (
@@ -148,17 +135,17 @@ class BftEngine(GethEngine):
         return None
 
     def genesis(self, content: GenesisContent) -> dict[str, Any]:
-        from quorumkit.engines.bft.cometbft_files import client_genesis
+        from quorumkit.engines.bft.genesis import client_genesis
 
         return client_genesis(content)
 
     def built_in_contracts(self) -> Mapping[str, BuiltInContract]:
-        from quorumkit.engines.bft.cometbft_files import built_in_contracts
+        from quorumkit.engines.bft.genesis import built_in_contracts
 
         return built_in_contracts()
 
     def node_files(self, network: Network, node: Node) -> dict[str, bytes]:
-        from quorumkit.engines.bft.cometbft_files import consensus_files
+        from quorumkit.engines.bft.cometbft_config import consensus_files
 
         known = [str(peer.enode) for peer in network.peers_of(node)]
         tables = {"Eth.GPO": price_suggestions(free=network.spec.gas_is_free, min_price=network.spec.genesis.gas_price)}
@@ -198,14 +185,14 @@ class BftEngine(GethEngine):
 
     def keeps_blocks(self, directory: Path) -> bool:
         """Returns whether CometBFT still has all blocks. It may have dropped the oldest."""
-        from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, CommittedFile
+        from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
 
         return CommittedFile(directory / COMMITTED_FILE).is_whole
 
     def backup_rules(self, consensus: str) -> BackupRules:
         """Shares blocks and state, which are the same on every node. Leaves out what a node received for the height in
         progress: other validators' votes there are not final, and would conflict with their votes after a restore."""
-        from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE
+        from quorumkit.engines.bft.committed import COMMITTED_FILE
         from quorumkit.engines.bft.recovered_chain import RECOVERED_HOME
 
         shared = [*_CLIENT_CHAIN, *(_STORE / name for name in _DECIDED)]
@@ -213,7 +200,7 @@ class BftEngine(GethEngine):
         return BackupRules(shared=tuple(shared), height_files=(COMMITTED_FILE,), excluded=excluded)
 
     def chain_height(self, directory: Path) -> int:
-        from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, read_committed
+        from quorumkit.engines.bft.committed import COMMITTED_FILE, read_committed
 
         last = read_committed(directory / COMMITTED_FILE)
         return last.height if last else 0
@@ -231,7 +218,7 @@ class BftEngine(GethEngine):
     def files_for_restored_node(self, directory: Path, *, alone: bool) -> Mapping[Path, bytes]:
         """Returns the signing state. A node that is restored alone signs nothing before it knows the height of the
         others (`sync`). If the whole network is restored, the private state must go back to the backup's last block."""
-        from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, read_committed
+        from quorumkit.engines.bft.committed import COMMITTED_FILE, read_committed
 
         files = {SIGNED: signing_state(LAST_HEIGHT if alone else self.chain_height(directory))}
         if not alone and (directory / PRIVATE_STATE).is_dir() and (last := read_committed(directory / COMMITTED_FILE)):

@@ -18,7 +18,6 @@ from quorumkit.engines.bft.bridge.engine_api import Geth
 from quorumkit.engines.bft.bridge.signatures import double_vote_problems
 from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
-from quorumkit.engines.bft.cometbft_files import RPC_SOCKET, peer_names_of
 from quorumkit.engines.bft.free_gas import keep_gas_price_zero
 from quorumkit.engines.bft.governance.expulsions import Expulsions
 from quorumkit.engines.bft.governance.marker_accounts import MarkerAccounts
@@ -27,6 +26,8 @@ from quorumkit.engines.bft.governance.parties import PartyWatch
 from quorumkit.engines.bft.governance.reading import GovernanceReader
 from quorumkit.engines.bft.governance.validators_client import propose
 from quorumkit.engines.bft.light.peer_chains import follow_other_chains
+from quorumkit.engines.bft.paths import RPC_SOCKET
+from quorumkit.engines.bft.peers import peer_names_of
 from quorumkit.engines.bft.private_status import OPENING, publish_private_state
 from quorumkit.engines.bft.recovery.halts import voting_pause
 from quorumkit.engines.bft.versions.switch import VersionWatch

@@ -14,17 +14,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from quorumkit.engines.bft.cometbft_files import (
-    COMMITTED_FILE,
-    CONFIG,
-    GENESIS,
-    KEYS,
-    NODE_KEY,
-    SIGNED,
-    VALIDATOR_KEY,
-    CommittedFile,
-    named_validator,
-)
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
+from quorumkit.engines.bft.keys import KEYS, NODE_KEY, SIGNED, VALIDATOR_KEY, named_validator
+from quorumkit.engines.bft.paths import CONFIG, GENESIS
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators.validator_contract import ADDRESS, CONSENSUS_POWER, Validator, storage_without
 from quorumkit.errors import CorruptFileError, UsageError

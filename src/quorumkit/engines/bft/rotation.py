@@ -8,16 +8,9 @@ from pathlib import Path
 from quorumkit.engines.bft.accounts.own_transactions import account_key, send_as_node
 from quorumkit.engines.bft.accounts.signer import marker_key
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import (
-    KEYS,
-    NODE_KEY,
-    PEER,
-    RPC_SOCKET,
-    VALIDATOR,
-    VALIDATOR_KEY,
-    validator_address,
-)
 from quorumkit.engines.bft.governance.rules_client import succeeded
+from quorumkit.engines.bft.keys import KEYS, NODE_KEY, PEER, VALIDATOR, VALIDATOR_KEY, validator_address
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.engines.bft.validators.validator_contract import MAX_VALIDATORS
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import FUNDING_GAS, AccountKey

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, SLOT, Geth, Payload, beacon_root
 from quorumkit.engines.geth_common.state import GethState
 from quorumkit.ethereum.rpc import IpcRpc, expecting
-
-if TYPE_CHECKING:
-    pass
-
 
 _ZERO_ADDRESS = "0x" + "00" * 20
 _ROWS_PER_REQUEST = 1024  # slots (internal/ethapi/api.go, maxGetStorageSlots)

@@ -6,16 +6,11 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorumkit.engines.bft.cometbft_files import (
-    COMMITTED_FILE,
-    CONFIG,
-    GENESIS,
-    SIGNED,
-    CommittedFile,
-    light_urls,
-    named_members,
-)
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
+from quorumkit.engines.bft.keys import SIGNED
 from quorumkit.engines.bft.light.light_client import ask_by_http, latest_blocks
+from quorumkit.engines.bft.paths import CONFIG, GENESIS
+from quorumkit.engines.bft.peers import light_urls, named_members
 from quorumkit.engines.bft.recovered_chain import consensus_genesis_of
 from quorumkit.engines.bft.recovery.recovery_plans import lacks_recovery
 from quorumkit.engines.geth_common.json_rpc import PRIVATE_STATE

@@ -17,7 +17,8 @@ from quorumkit.ethereum.hashing import checksum_address, keccak256
 from quorumkit.ethereum.keystores import STANDARD_SCRYPT_N, encrypt_key, opens
 from quorumkit.ethereum.mnemonics import WELL_KNOWN, checked_mnemonic, derivation_path, derived_keys, new_mnemonic
 from quorumkit.ethereum.rpc import quantity
-from quorumkit.model.directory import NetworkDirectory, locked
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_sections import DEVELOPER_BALANCE, AccountsSpec
 from quorumkit.operations.network import any_client

@@ -18,18 +18,13 @@ from typing import Any
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.node_files import check_state_scheme, keeping, render_genesis, render_node
 from quorumkit.errors import CorruptFileError, GenesisMismatchError, QuorumkitError, UsageError
-from quorumkit.model.directory import (
-    NetworkDirectory,
-    ensure_network_id,
-    ensure_spec,
-    genesis_validators_json,
-    locked,
-    read_genesis_validators,
-    recorded_validators,
-)
+from quorumkit.model.directory import NetworkDirectory, recorded_validators
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.drift import check_drift, differences
 from quorumkit.model.genesis_state import GENESIS_MARKER
+from quorumkit.model.genesis_validators import genesis_validators_json, read_genesis_validators
 from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names, plan
+from quorumkit.model.network_id import ensure_network_id
 from quorumkit.model.node_keys import (
     PublicIdentity,
     add_tm_key,
@@ -42,6 +37,7 @@ from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.seal import write_seal
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_edits import with_last_runtime
+from quorumkit.model.spec_writing import ensure_spec
 from quorumkit.operations.bootstrap import write_start_files
 from quorumkit.operations.lifecycle.chain_copies import copy_from_neighbours
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes

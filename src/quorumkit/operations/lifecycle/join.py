@@ -7,6 +7,7 @@ import shutil
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,8 @@ from quorumkit.membership.settings import ExchangeSettings
 from quorumkit.membership.shared_settings import member_spec, shared_fields, spec_before_joining
 from quorumkit.membership.state_file import fetch_state
 from quorumkit.membership.store import ExchangeStore, Joined
-from quorumkit.model.directory import NetworkDirectory, ensure_spec, locked
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import node_names
 from quorumkit.model.node_keys import NODEKEY, load_identity
@@ -28,6 +30,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec, load_spec
 from quorumkit.model.spec_input import expand
+from quorumkit.model.spec_writing import ensure_spec
 from quorumkit.operations.bootstrap import write_start_files
 from quorumkit.operations.exports.alloc import copy_state
 from quorumkit.operations.lifecycle.chain_copies import check_copy, copy_chain, has_had_chain
@@ -160,10 +163,17 @@ def _come_back(
         await network.platform.start(None, progress)
         await wait_until_status(network, name, _has_read_its_members, "not started", progress)
         progress(f"asking {invitation.endpoint}")
-        await network.at(name).ask("node_come_back", invitation.text)
+        (before,) = await network.status()
+        if await network.at(name).ask("node_come_back", invitation.text) and before.pid:
+            # Until the old client has ended, the status shows the halt that the invitation is meant to end.
+            await wait_until_status(network, name, partial(_has_restarted, before.pid), "not restarted", progress)
 
     asyncio.run(take_members())
     return network
+
+
+def _has_restarted(old_pid: int, status: NodeStatus) -> bool:
+    return status.pid not in (None, old_pid) or status.state == "failed"
 
 
 def _has_read_its_members(status: NodeStatus) -> bool:

@@ -20,12 +20,14 @@ from quorumkit import __version__
 from quorumkit.engines.base import installer_of
 from quorumkit.engines.node_files import client_of
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError, UsageError
-from quorumkit.model.directory import NetworkDirectory, locked, not_running, write_fields
+from quorumkit.model.directory import NetworkDirectory, not_running
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_record import ClientBuild, recorded_build
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec
+from quorumkit.model.spec_writing import write_fields
 from quorumkit.model.values import version_numbers
 from quorumkit.model.versions import Versions, is_at_least, newest_of
 from quorumkit.operations.lifecycle.cometbft_choice import (

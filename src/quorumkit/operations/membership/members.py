@@ -15,13 +15,16 @@ from typing import Any
 
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError, UsageError
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.directory import NetworkDirectory, locked, read_genesis_validators, write_nodes
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
+from quorumkit.model.genesis_validators import read_genesis_validators
 from quorumkit.model.network import node_name, node_names, own_ordinals
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_sections import NodesSpec
+from quorumkit.model.spec_writing import write_nodes
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list
 from quorumkit.operations.bootstrap import check_spec, start_exchange
 from quorumkit.operations.governance.permissions import describe_handover, roles_of

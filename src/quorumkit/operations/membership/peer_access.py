@@ -15,7 +15,8 @@ from typing import Any
 
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.directory import NetworkDirectory, locked, write_nodes
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.link_spec import LOCAL_PORTS
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.network import node_names
@@ -23,6 +24,7 @@ from quorumkit.model.node_record import read_record, unknown_to_first_release
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.software import Software, software_in
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_writing import write_nodes
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list
 from quorumkit.operations.governance.rules_votes import rules_if_any
 from quorumkit.operations.governance.validators import (

@@ -16,8 +16,9 @@ from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import NodeError, NotRunningError, PortError, RpcError, RuntimeUnavailableError
 from quorumkit.model.api_keys import new_secret
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.directory import NetworkDirectory, ensure_network_id, read_network_id
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names
+from quorumkit.model.network_id import ensure_network_id, read_network_id
 from quorumkit.model.node_record import ClientBuild, record_build
 from quorumkit.model.rpc_access import OPERATOR_KEY_VARIABLE
 from quorumkit.model.spec import NetworkSpec

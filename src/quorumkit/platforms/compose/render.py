@@ -15,9 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.engines.transaction_managers import manager_of
-from quorumkit.model.directory import DOCKER_LABEL, NetworkDirectory
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import Network, Node, NodeEndpoints
+from quorumkit.model.network_id import DOCKER_LABEL
 from quorumkit.model.spec import DASHBOARD_PORT, NetworkSpec, dashboard_endpoint, gateway_endpoint
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.platforms.addons import (

@@ -13,7 +13,8 @@ from typing import Any
 from ruamel.yaml.error import YAMLError
 
 from quorumkit.errors import RuntimeUnavailableError
-from quorumkit.model.directory import DOCKER_LABEL, NetworkDirectory
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.network_id import DOCKER_LABEL
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.platforms.compose.render import (
     unlabelled_volume_name,

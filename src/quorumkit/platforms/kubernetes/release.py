@@ -11,14 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.errors import CorruptFileError, NodeError, RuntimeUnavailableError
-from quorumkit.model.directory import (
-    KUBERNETES_LABEL,
-    NETWORK_ID_NAME,
-    NetworkDirectory,
-    ensure_network_id,
-    read_network_id,
-)
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_name, node_names
+from quorumkit.model.network_id import KUBERNETES_LABEL, NETWORK_ID_NAME, ensure_network_id, read_network_id
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec

@@ -11,7 +11,7 @@ import pytest
 from quorumkit.engines.bft.bridge.engine_api import Geth, Head, NewStartError
 from quorumkit.engines.bft.bridge.recovery import discard_unexecuted_blocks
 from quorumkit.engines.bft.catch_up import CATCHING_UP, Fetching, buffer_flags
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, CommittedFile
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
 from quorumkit.engines.bft.joining.sync import height_of, restart_without_buffer
 from quorumkit.errors import RestartNeededError
 from quorumkit.model.node_status import FETCHED, NodeStatus, SyncProgress

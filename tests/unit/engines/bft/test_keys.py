@@ -13,16 +13,8 @@ from typing import Any
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import (
-    KEYS,
-    NODE_KEY,
-    SIGNED,
-    VALIDATOR_KEY,
-    flush_pause,
-    gossip_pause,
-    listening_pause,
-    node_id,
-)
+from quorumkit.engines.bft.cometbft_config import flush_pause, gossip_pause, listening_pause
+from quorumkit.engines.bft.keys import KEYS, NODE_KEY, SIGNED, VALIDATOR_KEY, node_id
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import CorruptFileError
 from quorumkit.membership.local_node import own_identity

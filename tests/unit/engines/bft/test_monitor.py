@@ -19,7 +19,8 @@ from quorumkit.engines.base import ClientEvents, ConsensusStatus
 from quorumkit.engines.bft import cometbft
 from quorumkit.engines.bft.catch_up import CATCHING_UP, has_write_buffer
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
-from quorumkit.engines.bft.cometbft_files import names_of, node_id, peers_of, validator_address
+from quorumkit.engines.bft.keys import node_id, validator_address
+from quorumkit.engines.bft.peers import names_of, peers_of
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import RpcError
 from quorumkit.model.node_record import NodeRecord

@@ -14,19 +14,12 @@ import pytest
 from nacl.signing import SigningKey
 
 from quorumkit.engines.base import CHAIN_LOST
-from quorumkit.engines.bft.cometbft_files import (
-    COMMITTED_FILE,
-    LAST_HEIGHT,
-    PEER,
-    SIGNED,
-    VALIDATOR,
-    node_id,
-    signing_state,
-)
-from quorumkit.engines.bft.cometbft_files import GENESIS as GENESIS_FILE
+from quorumkit.engines.bft.committed import COMMITTED_FILE
 from quorumkit.engines.bft.joining.sync import find_blocks
+from quorumkit.engines.bft.keys import LAST_HEIGHT, PEER, SIGNED, VALIDATOR, node_id, signing_state
 from quorumkit.engines.bft.light.light_client import Ask, LightBlock, parse
 from quorumkit.engines.bft.light.status_proof import status_message
+from quorumkit.engines.bft.paths import GENESIS as GENESIS_FILE
 from quorumkit.engines.bft.recovery import signing_height
 from quorumkit.engines.bft.recovery.signing_height import (
     find_last_signed_height,

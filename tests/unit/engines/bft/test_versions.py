@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import light_urls
 from quorumkit.engines.bft.governance.reading import GovernanceReader
 from quorumkit.engines.bft.install import COMET, COMETS
+from quorumkit.engines.bft.peers import light_urls
 from quorumkit.engines.bft.versions import choice, peer_versions, rejections, switch
 from quorumkit.engines.bft.versions.choice import first_agreed
 from quorumkit.engines.bft.versions.rejections import rejection_problems

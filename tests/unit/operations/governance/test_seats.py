@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import VALIDATOR, validator_address
 from quorumkit.engines.bft.governance import validators_client
+from quorumkit.engines.bft.keys import VALIDATOR, validator_address
 from quorumkit.model.seats import Seats
 from quorumkit.operations.checks.readiness import check_readiness
 from quorumkit.operations.governance.validators import load_seats

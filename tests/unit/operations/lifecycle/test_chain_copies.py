@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from quorumkit.cli.state import export
 from quorumkit.engines.bft.catch_up import CATCHING_UP
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, COPIED_AT, CommittedFile
+from quorumkit.engines.bft.committed import COMMITTED_FILE, COPIED_AT, CommittedFile
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec

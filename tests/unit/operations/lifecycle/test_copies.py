@@ -15,14 +15,10 @@ import psutil
 import pytest
 
 from quorumkit.errors import CorruptFileError, NodeError
-from quorumkit.model.directory import (
-    NETWORK_ID_NAME,
-    NetworkDirectory,
-    ensure_network_id,
-    locked,
-    read_network_id,
-    write_fields,
-)
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
+from quorumkit.model.network_id import NETWORK_ID_NAME, ensure_network_id, read_network_id
+from quorumkit.model.spec_writing import write_fields
 from quorumkit.operations.lifecycle.copies import reserve_start
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.copies import check_no_copy_uses, copies_of

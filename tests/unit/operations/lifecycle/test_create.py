@@ -16,7 +16,8 @@ from pathlib import Path
 import pytest
 
 from quorumkit.errors import CorruptFileError, GenesisMismatchError, NodeError, NotANetworkError, UsageError
-from quorumkit.model.directory import NetworkDirectory, locked
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_lock import locked
 from quorumkit.model.drift import differences
 from quorumkit.model.network import Network
 from quorumkit.model.spec import NetworkSpec
@@ -229,7 +230,7 @@ def test_concurrent_runs_make_one_network(tmp_path: Path) -> None:
 def test_locked_directory_is_awaited_and_then_reported(
     generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorumkit.model.directory._LOCK_TIMEOUT", 0.05)
+    monkeypatch.setattr("quorumkit.model.directory_lock._LOCK_TIMEOUT", 0.05)
     with locked(generated), pytest.raises(NodeError, match="another quorumkit command"):
         make(generated)
 

@@ -9,7 +9,8 @@ import pytest
 
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import CorruptFileError
-from quorumkit.model.directory import NetworkDirectory, genesis_validators_json
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.genesis_validators import genesis_validators_json
 from quorumkit.model.network import Network, plan
 from quorumkit.model.spec_file import parse_spec, spec_to_yaml
 from quorumkit.util.files import to_json

@@ -16,11 +16,12 @@ from filelock import FileLock
 
 from quorumkit.cli.main import run
 from quorumkit.errors import CorruptFileError, NodeError, SpecError, UsageError
-from quorumkit.model.directory import NetworkDirectory, write_fields
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Network
 from quorumkit.model.node_record import ClientBuild, read_record
 from quorumkit.model.node_status import State
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_writing import write_fields
 from quorumkit.operations.lifecycle import upgrade
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.operations.lifecycle.upgrade import RequestedClient, UpgradeResult, upgrade_network

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import peer_names_of
 from quorumkit.engines.bft.governance import expulsions
+from quorumkit.engines.bft.peers import peer_names_of
 from quorumkit.errors import UsageError
 from quorumkit.operations.governance.rules_votes import RuleMotion, current_rules, vote
 from quorumkit.operations.membership.expulsion import check_expulsion

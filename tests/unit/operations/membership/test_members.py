@@ -14,11 +14,12 @@ import pytest
 
 from quorumkit.cli.main import run
 from quorumkit.errors import CorruptFileError, NodeError, NotRunningError, SpecError, UsageError, WaitTimeoutError
-from quorumkit.model.directory import NetworkDirectory, write_nodes
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import plan
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec_file import parse_spec, set_fields, spec_to_yaml
 from quorumkit.model.spec_sections import NodesSpec
+from quorumkit.model.spec_writing import write_nodes
 from quorumkit.operations import waiting
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.operations.membership import members

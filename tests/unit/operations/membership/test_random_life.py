@@ -13,7 +13,7 @@ import re
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import VALIDATOR
+from quorumkit.engines.bft.keys import VALIDATOR
 from quorumkit.model.roster import Attendance
 from support.consortium import Consortium, quorum_of
 

@@ -15,27 +15,22 @@ from eth_abi import encode
 from quorumkit.cli.display import show_statuses
 from quorumkit.cli.main import run
 from quorumkit.engines.bft import recovered_chain
-from quorumkit.engines.bft.cometbft_files import (
-    COMMITTED_FILE,
-    LAST_HEIGHT,
-    SIGNED,
-    VALIDATOR,
-    CommittedFile,
-    light_urls,
-    signing_state,
-)
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
 from quorumkit.engines.bft.driver import BftDriver
 from quorumkit.engines.bft.governance.expulsions import role_step
 from quorumkit.engines.bft.joining import sync
+from quorumkit.engines.bft.keys import LAST_HEIGHT, SIGNED, VALIDATOR, signing_state
+from quorumkit.engines.bft.peers import light_urls
 from quorumkit.engines.bft.recovered_chain import IN_CHAIN, consensus_genesis_of, read_recoveries
 from quorumkit.engines.bft.recovery import recovery_plans
 from quorumkit.engines.bft.recovery.signing_height import last_signed
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.errors import NodeError, RestartNeededError, RpcError
-from quorumkit.model.directory import NetworkDirectory, write_fields
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.rules import RulesState
+from quorumkit.model.spec_writing import write_fields
 from quorumkit.node.recovery import recovery_methods
 from quorumkit.operations.bootstrap import check_spec
 from quorumkit.operations.lifecycle.create import generate

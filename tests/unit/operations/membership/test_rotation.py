@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import VALIDATOR
+from quorumkit.engines.bft.keys import VALIDATOR
 from quorumkit.model.rotation import Rotation
 from quorumkit.operations.governance.voting import Decision
 from quorumkit.operations.membership import hand_over, rotation

@@ -18,7 +18,8 @@ from ruamel.yaml import YAML
 
 from quorumkit.errors import NodeError, NotRunningError, PortError, RpcError, RuntimeUnavailableError
 from quorumkit.ethereum.rpc import IpcRpc
-from quorumkit.model.directory import DOCKER_LABEL, NetworkDirectory, read_network_id
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.network_id import DOCKER_LABEL, read_network_id
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import spec_to_yaml

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from quorumkit.errors import NodeError, NotRunningError, RuntimeUnavailableError, UsageError, WaitTimeoutError
-from quorumkit.model.directory import KUBERNETES_LABEL, NetworkDirectory, ensure_network_id, read_network_id
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.network_id import KUBERNETES_LABEL, ensure_network_id, read_network_id
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec_sections import KubernetesSpec

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit import __version__
-from quorumkit.engines.bft.cometbft_files import SIGNER_SOCKET
+from quorumkit.engines.bft.paths import SIGNER_SOCKET
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators.validator_contract import ADDRESS
 from quorumkit.errors import NodeError

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from quorumkit.engines.bft.bridge.engine_api import ENGINE_TIMEOUT, Geth, GethGoneError
-from quorumkit.engines.bft.cometbft_files import Committed
+from quorumkit.engines.bft.committed import Committed
 from quorumkit.errors import RpcError
 from quorumkit.util.files import PARTIAL, new_file
 from quorumkit.util.reporting import LogFunction

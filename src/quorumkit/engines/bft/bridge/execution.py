@@ -45,7 +45,7 @@ from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import usable_pending
 from quorumkit.engines.bft.bridge.recovery import BlockStore, activate_head, check_geth, first_head, is_ahead, restore
 from quorumkit.engines.bft.bridge.state_sync import PROVABLE_AFTER, Newer, fetch_state, no_newer
-from quorumkit.engines.bft.cometbft_files import EARLIER_BLOCKS, CommittedFile
+from quorumkit.engines.bft.committed import EARLIER_BLOCKS, CommittedFile
 from quorumkit.engines.bft.validators.validator_contract import may_have_updates, updates_filter, validator_updates
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting
@@ -77,7 +77,7 @@ class Execution:
         grant: Grant | None = None,
         start_height: int = 0,
     ) -> None:
-        """Creates the interface. `remembered` is a file in CometBFT's data directory (see `cometbft_files.py`).
+        """Creates the interface. `remembered` is a file in CometBFT's data directory (see `committed.py`).
         `period` is the time between blocks in seconds."""
         self._size = BlockSize(period, go_memory_limit(os.environ.get("GOMEMLIMIT", "")))  # geth inherits it
         self._permissions = permissions

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from quorumkit.engines.bft.bridge.engine_api import Head, Payload, geth_rpc
-from quorumkit.engines.bft.cometbft_files import GETH_IPC, IDLE
+from quorumkit.engines.bft.paths import GETH_IPC, IDLE
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators.validator_contract import bloom_bits
 from quorumkit.errors import RpcError

@@ -24,14 +24,8 @@ from quorumkit.engines.bft.bridge.engine_api import (
 )
 from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.cometbft import CometSession, comet_session
-from quorumkit.engines.bft.cometbft_files import (
-    CAUGHT_UP,
-    COMMITTED_FILE,
-    COPIED_AT,
-    GETH_IPC,
-    Committed,
-    CommittedFile,
-)
+from quorumkit.engines.bft.committed import COMMITTED_FILE, COPIED_AT, Committed, CommittedFile
+from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting, result_of
 from quorumkit.model.stores import ANY_NODE, repair_command

@@ -35,15 +35,10 @@ from quorumkit.engines.bft.bridge.state_sync import (
 from quorumkit.engines.bft.bridge.waiting import WaitingTransactions
 from quorumkit.engines.bft.bridge.watchdog import watch_steps
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import (
-    ABCI_SOCKET,
-    COMMITTED_FILE,
-    GETH_IPC,
-    RPC_SOCKET,
-    has_signed,
-    read_committed,
-)
+from quorumkit.engines.bft.committed import COMMITTED_FILE, read_committed
 from quorumkit.engines.bft.fork_time import has_amsterdam
+from quorumkit.engines.bft.keys import has_signed
+from quorumkit.engines.bft.paths import ABCI_SOCKET, GETH_IPC, RPC_SOCKET
 from quorumkit.engines.bft.recovered_chain import pending_recovery, recovery_to_fetch, start_height
 from quorumkit.engines.geth_common.engine import GethEngine
 from quorumkit.errors import QuorumkitError
@@ -252,8 +247,8 @@ async def serve(context: TaskContext) -> None:
     Raises:
         QuorumkitError: the node cannot continue; its processes must be restarted.
     """
-    from quorumkit.engines.bft.cometbft_files import names_of, peer_names_of
     from quorumkit.engines.bft.light.light_client import newer_blocks, peer_heights
+    from quorumkit.engines.bft.peers import names_of, peer_names_of
 
     record = context.record()
     if recovery := recovery_to_fetch(context.directory):

@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorumkit.engines.bft.cometbft_files import names_of, validator_address
+from quorumkit.engines.bft.keys import validator_address
+from quorumkit.engines.bft.peers import names_of
 from quorumkit.model.problems import Problem
 from quorumkit.model.roster import UNSIGNED
 from quorumkit.util.files import to_json, write_atomic

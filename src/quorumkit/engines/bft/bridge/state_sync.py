@@ -21,7 +21,8 @@ from quorumkit.engines.bft.bridge.abci_pb2 import (
 from quorumkit.engines.bft.bridge.abci_server import Handler
 from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Geth, Head
 from quorumkit.engines.bft.bridge.recovery import is_ahead
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, CONFIG
+from quorumkit.engines.bft.committed import COMMITTED_FILE
+from quorumkit.engines.bft.paths import CONFIG
 
 FORMAT: Final = 1
 SNAPSHOT_INTERVAL: Final = 16

@@ -16,7 +16,7 @@ from typing import Final
 
 from quorumkit.engines.bft.bridge.engine_api import NewStartError
 from quorumkit.engines.bft.cometbft import CometRpc, RoundState, Step, round_state
-from quorumkit.engines.bft.cometbft_files import longest_timeout
+from quorumkit.engines.bft.cometbft_config import longest_timeout
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting
 

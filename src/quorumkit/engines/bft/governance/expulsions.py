@@ -18,7 +18,6 @@ from typing import Any
 
 from quorumkit.engines.base import ClientEvents
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import peer_names_of
 from quorumkit.engines.bft.governance.reading import (
     GovernanceReader,
     Reading,
@@ -27,6 +26,7 @@ from quorumkit.engines.bft.governance.reading import (
     with_roles,
 )
 from quorumkit.engines.bft.governance.rules_client import change_rules
+from quorumkit.engines.bft.peers import peer_names_of
 from quorumkit.engines.bft.recovered_chain import lost_validators
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators.validator_contract import NO_KEY

@@ -29,9 +29,9 @@ from quorumkit.engines.bft.accounts.marker_links import (
 from quorumkit.engines.bft.accounts.own_transactions import account_key, send_as_node
 from quorumkit.engines.bft.accounts.signer import marker_key
 from quorumkit.engines.bft.bridge.permissions import read_roles
-from quorumkit.engines.bft.cometbft_files import light_urls
 from quorumkit.engines.bft.governance.rules_client import change_rules
 from quorumkit.engines.bft.light.light_client import ask_by_http
+from quorumkit.engines.bft.peers import light_urls
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.errors import QuorumkitError, RpcError
 from quorumkit.ethereum.accounts import FUNDING_GAS

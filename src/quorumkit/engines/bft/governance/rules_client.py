@@ -13,13 +13,15 @@ from quorumkit.engines.bft.accounts.own_transactions import raise_if_dropped, se
 from quorumkit.engines.bft.bridge.engine_api import SLOT, fork_times, max_gas_for_free
 from quorumkit.engines.bft.bridge.grant import GRANT_REQUEST
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, RPC_SOCKET, VALIDATOR, endpoint_of
 from quorumkit.engines.bft.fork_time import NEVER, has_amsterdam
 from quorumkit.engines.bft.governance.reading import (
     chain_rules,
     seats_at,
 )
+from quorumkit.engines.bft.keys import VALIDATOR
 from quorumkit.engines.bft.light.light_client import Height, peer_heights
+from quorumkit.engines.bft.paths import RPC_SOCKET
+from quorumkit.engines.bft.peers import LIGHT_PORT, endpoint_of
 from quorumkit.engines.bft.recovered_chain import lost_validators
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.rules.rules_contract import (

@@ -11,11 +11,11 @@ import contextlib
 from collections.abc import Sequence
 
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET
 from quorumkit.engines.bft.governance.reading import (
     seats_at,
 )
 from quorumkit.engines.bft.governance.rules_client import can_pay_deployment, deploy
+from quorumkit.engines.bft.paths import GETH_IPC, RPC_SOCKET
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.process_spec import TaskContext
 from quorumkit.errors import QuorumkitError, RpcError

@@ -17,8 +17,9 @@ from quorumkit.engines.base import (
 )
 from quorumkit.engines.bft.accounts.own_transactions import send_as_node
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import RPC_SOCKET, VALIDATOR, validator_address
+from quorumkit.engines.bft.keys import VALIDATOR, validator_address
 from quorumkit.engines.bft.light.light_client import FLAG_COMMIT
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.engines.bft.validators.validator_contract import (
     ADDRESS,
     NO_KEY,

@@ -17,7 +17,7 @@ from collections.abc import Callable, Container
 from pathlib import Path, PurePosixPath
 
 from quorumkit.engines.bft.catch_up import has_write_buffer
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, COPIED_AT, read_committed
+from quorumkit.engines.bft.committed import COMMITTED_FILE, COPIED_AT, read_committed
 from quorumkit.engines.bft.fork_time import FORK_TIMES
 from quorumkit.errors import NodeError
 from quorumkit.model.genesis_state import GENESIS_MARKER

@@ -36,21 +36,9 @@ from quorumkit.engines.bft.bridge.state_sync import (
 )
 from quorumkit.engines.bft.catch_up import CATCHING_UP, MIN_BUFFERED_BLOCKS, has_write_buffer
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import (
-    COMMITTED_FILE,
-    CONFIG,
-    COPIED_AT,
-    LIGHT_PORT,
-    RPC_SOCKET,
-    CommittedFile,
-    Powers,
-    light_urls,
-    named_members,
-    read_committed,
-    sign_as_peer,
-    skips_up_to,
-)
+from quorumkit.engines.bft.committed import COMMITTED_FILE, COPIED_AT, CommittedFile, read_committed
 from quorumkit.engines.bft.fork_time import has_amsterdam, read_fork_time
+from quorumkit.engines.bft.keys import sign_as_peer, skips_up_to
 from quorumkit.engines.bft.light.light_client import (
     Ask,
     Height,
@@ -63,6 +51,8 @@ from quorumkit.engines.bft.light.light_client import (
     heights_of,
     latest_blocks,
 )
+from quorumkit.engines.bft.paths import CONFIG, RPC_SOCKET
+from quorumkit.engines.bft.peers import LIGHT_PORT, Powers, light_urls, named_members
 from quorumkit.engines.bft.recovered_chain import (
     consensus_genesis_of,
     recovery_to_fetch,

@@ -20,8 +20,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometSession
-from quorumkit.engines.bft.cometbft_files import Powers, address_of, light_urls, named_members
 from quorumkit.engines.bft.fork_time import NEVER
+from quorumkit.engines.bft.keys import address_of
+from quorumkit.engines.bft.peers import Powers, light_urls, named_members
 from quorumkit.engines.bft.recovered_chain import consensus_genesis_of
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import result_of
@@ -51,7 +52,7 @@ class Height:
     latest: int
     earliest: int
     skips_up_to: int = 0
-    """Height up to which the member does not vote (`cometbft_files.skips_up_to`)."""
+    """Height up to which the member does not vote (`keys.skips_up_to`)."""
     has_amsterdam: bool = False
     """Whether the member's release and client can follow that fork."""
     fork_time: int = NEVER

@@ -16,7 +16,6 @@ from typing import Any
 
 from quorumkit.engines.base import ChainComparison, ClientEvents
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, RPC_SOCKET, endpoint_of
 from quorumkit.engines.bft.light.light_client import (
     Ask,
     InvalidLightBlock,
@@ -26,6 +25,8 @@ from quorumkit.engines.bft.light.light_client import (
     heights_of,
     verify,
 )
+from quorumkit.engines.bft.paths import RPC_SOCKET
+from quorumkit.engines.bft.peers import LIGHT_PORT, endpoint_of
 from quorumkit.errors import RpcError
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.problems import BLOCKS_BEHIND, Problem

@@ -16,8 +16,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import KEYS, PEER, RPC_SOCKET, keys_by_url, node_id
+from quorumkit.engines.bft.keys import KEYS, PEER, node_id
 from quorumkit.engines.bft.light.light_client import Ask
+from quorumkit.engines.bft.paths import RPC_SOCKET
+from quorumkit.engines.bft.peers import keys_by_url
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting
 

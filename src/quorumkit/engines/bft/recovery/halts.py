@@ -17,20 +17,11 @@ from typing import TYPE_CHECKING
 
 from quorumkit.engines.bft.bridge.engine_api import Geth
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometRpc, VotingPause, listed, validator_name
-from quorumkit.engines.bft.cometbft_files import (
-    GETH_IPC,
-    LAST_HEIGHT,
-    RPC_SOCKET,
-    SIGNED,
-    VALIDATOR,
-    keys_by_url,
-    names_of,
-    signing_state,
-    skips_up_to,
-    validator_address,
-)
+from quorumkit.engines.bft.keys import LAST_HEIGHT, SIGNED, VALIDATOR, signing_state, skips_up_to, validator_address
 from quorumkit.engines.bft.light.light_client import Ask, Height, ask_by_http, heights_of
 from quorumkit.engines.bft.light.status_proof import StatusProofs, heights_heard
+from quorumkit.engines.bft.paths import GETH_IPC, RPC_SOCKET
+from quorumkit.engines.bft.peers import keys_by_url, names_of
 from quorumkit.engines.bft.recovered_chain import consensus_genesis_of, start_height
 from quorumkit.engines.bft.recovery.lost_votes import has_lost_vote
 from quorumkit.engines.bft.recovery.recovery_plans import lacks_recovery

@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometRpc, Step, round_state
-from quorumkit.engines.bft.cometbft_files import RPC_SOCKET, SIGNED, VALIDATOR, validator_address
+from quorumkit.engines.bft.keys import SIGNED, VALIDATOR, validator_address
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.ethereum.rpc import expecting
 
 if TYPE_CHECKING:

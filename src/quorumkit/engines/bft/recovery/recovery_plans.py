@@ -11,19 +11,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import (
-    COMMITTED_FILE,
-    KEYS,
-    LAST_HEIGHT,
-    RPC_SOCKET,
-    SIGNED,
-    VALIDATOR,
-    CommittedFile,
-    keys_by_url,
-    light_urls,
-    signing_state,
-)
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
+from quorumkit.engines.bft.keys import KEYS, LAST_HEIGHT, SIGNED, VALIDATOR, signing_state
 from quorumkit.engines.bft.light.light_client import ask_by_http, heights_of
+from quorumkit.engines.bft.paths import RPC_SOCKET
+from quorumkit.engines.bft.peers import keys_by_url, light_urls
 from quorumkit.engines.bft.recovered_chain import (
     SIGNED_WITHOUT_RECORD,
     add_recoveries,

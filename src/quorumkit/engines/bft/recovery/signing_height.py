@@ -16,18 +16,11 @@ from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
-from quorumkit.engines.bft.cometbft_files import (
-    COMMITTED_FILE,
-    LAST_HEIGHT,
-    SIGNED,
-    VALIDATOR,
-    CommittedFile,
-    keys_by_url,
-    named_members,
-    signing_state,
-)
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
+from quorumkit.engines.bft.keys import LAST_HEIGHT, SIGNED, VALIDATOR, signing_state
 from quorumkit.engines.bft.light.light_client import Ask, LightBlock, ask_by_http, latest_blocks
 from quorumkit.engines.bft.light.status_proof import StatusProofs, heights_heard
+from quorumkit.engines.bft.peers import keys_by_url, named_members
 from quorumkit.engines.bft.recovered_chain import consensus_genesis_of
 from quorumkit.errors import NodeError, RestartNeededError
 from quorumkit.util.files import PRIVATE_DIRECTORY_MODE, SECRET_MODE, write_atomic

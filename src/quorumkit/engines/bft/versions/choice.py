@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from quorumkit import __version__
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, CommittedFile
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
 from quorumkit.engines.bft.versions.peer_versions import ask_versions
 from quorumkit.engines.bft.versions.version_files import VERSIONS_FILE, read_versions, write_versions
 from quorumkit.engines.process_spec import TaskContext

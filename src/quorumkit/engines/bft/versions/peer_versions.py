@@ -9,9 +9,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from quorumkit.engines.bft.cometbft_files import KEYS, LIGHT_PORT, PEER, endpoint_of
+from quorumkit.engines.bft.keys import KEYS, PEER
 from quorumkit.engines.bft.light.light_client import VERSIONS_METHOD, ask_by_http
 from quorumkit.engines.bft.light.status_proof import MAX_NONCE, SIGNATURE, status_message
+from quorumkit.engines.bft.peers import LIGHT_PORT, endpoint_of
 from quorumkit.engines.bft.versions.version_files import read_versions
 from quorumkit.errors import METHOD_NOT_FOUND, RpcError
 from quorumkit.model.network import node_name

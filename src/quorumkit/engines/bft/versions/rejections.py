@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from quorumkit.engines.bft.cometbft import CometRpc
-from quorumkit.engines.bft.cometbft_files import RPC_SOCKET
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.engines.bft.versions.version_files import REJECTION_FILE, read_rejection
 from quorumkit.errors import RpcError
 from quorumkit.model.problems import Problem

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from quorumkit.engines.base import ClientEvents
 from quorumkit.engines.bft.cometbft import listed
-from quorumkit.engines.bft.cometbft_files import VALIDATOR
 from quorumkit.engines.bft.governance.reading import GovernanceReader, Reading
 from quorumkit.engines.bft.governance.rules_client import can_pay_deployment, change_rules
+from quorumkit.engines.bft.keys import VALIDATOR
 from quorumkit.engines.bft.versions.peer_versions import PeerVersions, ask_versions
 from quorumkit.engines.bft.versions.rejections import rejection_problems
 from quorumkit.engines.bft.versions.version_files import read_versions, write_versions

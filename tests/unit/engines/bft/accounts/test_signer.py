@@ -20,7 +20,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorumkit.engines.bft.accounts.signer import MAX_REQUEST_SIZE, Requests
-from quorumkit.engines.bft.cometbft_files import SIGNER_SOCKET as SOCKET
+from quorumkit.engines.bft.paths import SIGNER_SOCKET as SOCKET
 from quorumkit.engines.bft.validators.validator_contract import ADDRESS as VALIDATORS
 from quorumkit.errors import CorruptFileError, NodeError, RpcError
 from quorumkit.ethereum.accounts import AccountKey

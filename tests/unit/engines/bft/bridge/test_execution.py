@@ -15,7 +15,7 @@ import pytest
 from quorumkit.engines.bft.bridge import execution, recovery
 from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Payload
 from quorumkit.engines.bft.bridge.execution import Execution, fitting_count
-from quorumkit.engines.bft.cometbft_files import CommittedFile
+from quorumkit.engines.bft.committed import CommittedFile
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.engines.bft.validators.validator_contract import ADDRESS
 from support.fake_geth import GAS_LIMIT, GAS_OF_EACH, FakeGeth, Refusal, Store, ends_once, running

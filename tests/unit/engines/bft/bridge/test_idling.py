@@ -13,7 +13,7 @@ import pytest
 from quorumkit.engines.bft.bridge import idling as module
 from quorumkit.engines.bft.bridge.engine_api import Head, Payload
 from quorumkit.engines.bft.bridge.idling import Idling
-from quorumkit.engines.bft.cometbft_files import IDLE
+from quorumkit.engines.bft.paths import IDLE
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators.validator_contract import bloom_bits
 from support.bft_payloads import payload

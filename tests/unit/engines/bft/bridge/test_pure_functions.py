@@ -9,7 +9,7 @@ import pytest
 from quorumkit.engines.bft.bridge.engine_api import Head
 from quorumkit.engines.bft.bridge.execution import kept_blocks, retain_height
 from quorumkit.engines.bft.bridge.peer_filter import MIN_CONNECTION_INTERVAL, PeerFilter
-from quorumkit.engines.bft.cometbft_files import Committed, CommittedFile
+from quorumkit.engines.bft.committed import Committed, CommittedFile
 from quorumkit.errors import QuorumkitError
 
 

@@ -2,7 +2,8 @@
 
 from quorumkit.engines.bft.bridge.abci_pb2 import RequestFinalizeBlock
 from quorumkit.engines.bft.bridge.signatures import Signatures, double_vote_problems
-from quorumkit.engines.bft.cometbft_files import VALIDATOR, names_of
+from quorumkit.engines.bft.keys import VALIDATOR
+from quorumkit.engines.bft.peers import names_of
 from quorumkit.engines.node_files import record_of
 from support.samples import planned, spec_of
 

@@ -17,9 +17,10 @@ from nacl.signing import SigningKey
 
 from quorumkit.engines.bft.bridge import service
 from quorumkit.engines.bft.bridge.state_sync import NO_STATE_SYNC, STATE_SYNC_BEGUN, Snapshots, uses_state_sync
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, GETH_IPC, CommittedFile, address_of
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
 from quorumkit.engines.bft.joining import sync
 from quorumkit.engines.bft.joining.sync import find_state_sync, out_of_reach, state_sync_settings, trusted_height
+from quorumkit.engines.bft.keys import address_of
 from quorumkit.engines.bft.light import light_client as light
 from quorumkit.engines.bft.light.light_client import (
     Height,
@@ -31,6 +32,7 @@ from quorumkit.engines.bft.light.light_client import (
     parse,
     verify,
 )
+from quorumkit.engines.bft.paths import GETH_IPC
 from quorumkit.errors import NodeError, RestartNeededError, RpcError
 from quorumkit.model.consensus import ConsensusSpec
 from quorumkit.model.node_record import PeerRecord, TmRecord

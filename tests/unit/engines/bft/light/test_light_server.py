@@ -42,6 +42,7 @@ class Comet:
 
     def __init__(self) -> None:
         self.asked: list[dict[str, Any]] = []
+        self.connections: set[Any] = set()
         self.answer: dict[str, Any] | None = None
         self.hold: asyncio.Event | None = None
         self.at_once = self.max_at_once = 0
@@ -49,6 +50,7 @@ class Comet:
     async def handle(self, request: web.Request) -> web.Response:
         asked = await request.json()
         self.asked.append(asked)
+        self.connections.add(request.transport)
         self.at_once += 1
         self.max_at_once = max(self.at_once, self.max_at_once)
         await (self.hold.wait() if self.hold is not None else asyncio.sleep(0))
@@ -109,6 +111,15 @@ async def test_light_client_methods_are_served(tmp_path: Path) -> None:
         comet.answer = {"error": {"code": -32603, "message": "Internal error", "data": "height 9 is not available"}}
         with pytest.raises(RpcError):
             await ask_by_http(url, "commit", {"height": "9"})
+
+
+async def test_idle_connection_is_not_used_again(tmp_path: Path) -> None:
+    """CometBFT may be closing it, and the node would then seem to be down."""
+    async with running(tmp_path) as (comet, url):
+        await ask_by_http(url, "status", {})
+        await asyncio.sleep(1.1)
+        await ask_by_http(url, "status", {})
+    assert len(comet.connections) == 2
 
 
 async def test_missing_height_uses_the_errors_that_light_clients_expect(tmp_path: Path) -> None:

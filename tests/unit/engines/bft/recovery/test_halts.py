@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT, SIGNED, VALIDATOR, signing_state, skips_up_to
+from quorumkit.engines.bft.keys import LAST_HEIGHT, SIGNED, VALIDATOR, signing_state, skips_up_to
 from quorumkit.engines.bft.light.light_client import Height
 from quorumkit.engines.bft.recovery import halts, lost_votes
 from quorumkit.engines.bft.recovery.halts import Survey
