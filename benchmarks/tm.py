@@ -153,15 +153,15 @@ async def receive(client: aiohttp.ClientSession, payload_hash: str) -> bytes:
 
 
 def bare_cryptography(pairs: list[KeyPair], size: int) -> float:
-    """Transactions a second of the cryptography alone: seal for two, each opens the box on arrival and reads once."""
+    """Transactions a second of the cryptography alone: encrypt for two, each opens it on arrival and reads once."""
     sender, *readers = (Enclave([pair]) for pair in pairs)
     payload = os.urandom(size)
     count = 0
     start = time.perf_counter()
     while (elapsed := time.perf_counter() - start) < 1:
-        sealed = sender.seal(payload, pairs[0].public, [pair.public for pair in pairs[1:]])
+        encrypted = sender.encrypt(payload, pairs[0].public, [pair.public for pair in pairs[1:]])
         for reader, pair in zip(readers, pairs[1:], strict=True):
-            part = for_recipient(sealed, pair.public)
+            part = for_recipient(encrypted, pair.public)
             assert part is not None
             hashlib.sha3_512(part.cipher_text).digest()
             reader.open_with_origin(part)

@@ -195,13 +195,13 @@ func TestCopiedMarkersDoNothing(t *testing.T) {
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
 	n.commit(a)
-	sealed, err := a.deliverNow(t.Context(), &Transaction{From: n.account(0), Nonce: 1, To: &contract, Data: append(word(1), word(5)...), Gas: 1e6}, "", nil)
+	delivered, err := a.deliverNow(t.Context(), &Transaction{From: n.account(0), Nonce: 1, To: &contract, Data: append(word(1), word(5)...), Gas: 1e6}, "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	copied := n.public(1, &MarkerAddress, sealed)
-	real := n.public(0, &MarkerAddress, sealed)
-	again := n.public(0, &MarkerAddress, sealed)
+	copied := n.public(1, &MarkerAddress, delivered)
+	real := n.public(0, &MarkerAddress, delivered)
+	again := n.public(0, &MarkerAddress, delivered)
 	n.commit(a)
 	if receipt := n.receipt(a, real.Hash()); receipt.Status != 1 || len(receipt.Logs) != 1 {
 		t.Errorf("%+v", receipt)

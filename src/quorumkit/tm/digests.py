@@ -181,7 +181,7 @@ class Digests:
                         _RECORD.pack(each.contract, each.block, each.digest, each.number) for each in now
                     )
                     if own in self._enclave.keys:  # the party would refuse a former key for ever
-                        message = self._enclave.seal_message(own, party, content)
+                        message = self._enclave.encrypt_message(own, party, content)
                         await self._peers.post_message(party, "digests", message)
                     await self._store.mark_delivered([each.number for each in now])
                     backoff.start_over()

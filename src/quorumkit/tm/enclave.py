@@ -1,10 +1,10 @@
 """Encrypts payloads; proves possession of a key.
 
-A payload is sealed once with a random master key (NaCl secretbox), the master key once for every party
-(NaCl box, which also proves who sealed it). The payload hash is over the cipher text, so sealing the same
+A payload is encrypted once with a random master key (NaCl secretbox), the master key once for every party
+(NaCl box, which also proves who encrypted it). The payload hash is over the cipher text, so encrypting the same
 cipher text for other parties keeps it.
 
-A recipient could therefore seal the payload again as its own. So the cipher text's nonce is a digest of the master key
+A recipient could encrypt the payload again as its own. So the cipher text's nonce is a digest of the master key
 and the sender: another nonce would not open the cipher text. Other programs, and earlier versions, have random nonces.
 """
 
@@ -61,7 +61,7 @@ class Enclave:
         """Whether `key` is one of the node's TM public keys, present or former."""
         return key in self._private
 
-    def seal(self, payload: bytes, sender: bytes, parties: Sequence[bytes]) -> EncryptedPayload:
+    def encrypt(self, payload: bytes, sender: bytes, parties: Sequence[bytes]) -> EncryptedPayload:
         """Encrypts `payload` for `parties`, which may include the sender.
 
         Raises BadRequestError (the sender is not a key of this node), UnknownPartyError (a party's key is invalid).
@@ -76,7 +76,7 @@ class Enclave:
         """Returns the payload, addressed to other parties, and from another sender if given. Its cipher text and hash
         stay the same.
 
-        Raises the errors of `seal` and `open`.
+        Raises the errors of `encrypt` and `open`.
         """
         master, _ = self._master_key(payload, None)
         return self._address(sender or payload.sender, payload.cipher_text, payload.nonce, master, parties)
@@ -114,14 +114,14 @@ class Enclave:
         return self._signers[key].sign(message)
 
     def named_sender(self, payload: EncryptedPayload, keys: Iterable[bytes]) -> bytes | None:
-        """Returns which of the keys first sealed the payload, or None if the payload names none of them.
+        """Returns which of the keys first encrypted the payload, or None if the payload names none of them.
 
         Raises PayloadNotFoundError if the node is no party to the payload.
         """
         master, _ = self._master_key(payload, None)
         return _origin_among(payload.nonce, master, keys)
 
-    def seal_message(self, sender: bytes, recipient: bytes, content: bytes, purpose: bytes = _MESSAGE) -> bytes:
+    def encrypt_message(self, sender: bytes, recipient: bytes, content: bytes, purpose: bytes = _MESSAGE) -> bytes:
         """Encrypts a message from `sender`, a key of this node, to another transaction manager.
 
         Raises UnknownPartyError (`recipient` cannot be a TM public key).
@@ -133,7 +133,7 @@ class Enclave:
         return sender + recipient + nonce + box
 
     def open_message(self, message: bytes, purpose: bytes = _MESSAGE) -> tuple[bytes, bytes]:
-        """Returns the sender and the content of a message from `seal_message`.
+        """Returns the sender and the content of a message from `encrypt_message`.
 
         Raises WireError if it is not a message from that sender to this node.
         """

@@ -1,6 +1,6 @@
 """Envelopes: requests between transaction managers that show the path only their sender and their size.
 
-An envelope is a message of `Enclave.seal_message` without its recipient's key. The reply repeats the request's random
+An envelope is an `Enclave.encrypt_message` without its recipient's key. The reply repeats the request's random
 id, so nobody on the path can forge a confirmation or repeat an earlier one.
 """
 
@@ -30,7 +30,7 @@ class Envelope:
     id: bytes = field(default_factory=lambda: os.urandom(_ID_BYTES))
 
     def encrypt(self, enclave: Enclave) -> bytes:
-        message = enclave.seal_message(self.sender, self.recipient, self.id + self.content, _purpose(self.path))
+        message = enclave.encrypt_message(self.sender, self.recipient, self.id + self.content, _purpose(self.path))
         return self.sender + message[2 * KEY_BYTES :]
 
     @classmethod
@@ -43,7 +43,7 @@ class Envelope:
         raise RefusedError("the request is not encrypted for this transaction manager")
 
     def encrypt_reply(self, enclave: Enclave, content: bytes) -> bytes:
-        return enclave.seal_message(self.recipient, self.sender, self.id + content, _REPLY)[2 * KEY_BYTES :]
+        return enclave.encrypt_message(self.recipient, self.sender, self.id + content, _REPLY)[2 * KEY_BYTES :]
 
     def decrypt_reply(self, enclave: Enclave, body: bytes) -> bytes:
         """Raises WireError if the body is not the recipient's reply to this request."""

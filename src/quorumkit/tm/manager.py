@@ -109,8 +109,8 @@ class TransactionManager:
 
         Raises BadRequestError, UnknownPartyError, PartyUnreachableError (naming the party), StoreError.
         """
-        [sealed] = await self._send([payload], sender or self.enclave.default_key, parties)
-        return sealed
+        [encrypted] = await self._send([payload], sender or self.enclave.default_key, parties)
+        return encrypted
 
     async def send_many(
         self, payloads: Sequence[bytes], sender: bytes | None, parties: Iterable[bytes], *, tagged: bool = False
@@ -125,11 +125,11 @@ class TransactionManager:
         for payload in payloads:
             _check_size(payload)
         recipients = self._recipients(sender, parties)
-        sealed = [self.enclave.seal(payload, sender, recipients) for payload in payloads]
-        async with self._delivery.pushed(*sealed, tagged=tagged):
+        encrypted = [self.enclave.encrypt(payload, sender, recipients) for payload in payloads]
+        async with self._delivery.pushed(*encrypted, tagged=tagged):
             # A party may have resent a payload meanwhile, if this node has just started and asked for its payloads.
-            await self._store.put(*sealed, is_whole=True)
-        return sealed
+            await self._store.put(*encrypted, is_whole=True)
+        return encrypted
 
     async def store_raw(self, payload: bytes, sender: bytes | None) -> bytes:
         """Stores `payload` on this node only, for a transaction that is not signed yet; returns the payload hash.
@@ -139,11 +139,11 @@ class TransactionManager:
         _check_size(payload)
         sender = sender or self.enclave.default_key
         self._require_present(sender)
-        sealed = self.enclave.seal(payload, sender, [sender])
-        while sealed.hash[0] < _MIN_FIRST_BYTE:
-            sealed = self.enclave.seal(payload, sender, [sender])
-        await self._store.put(sealed, awaits_parties=True)
-        return sealed.hash
+        encrypted = self.enclave.encrypt(payload, sender, [sender])
+        while encrypted.hash[0] < _MIN_FIRST_BYTE:
+            encrypted = self.enclave.encrypt(payload, sender, [sender])
+        await self._store.put(encrypted, awaits_parties=True)
+        return encrypted.hash
 
     async def send_stored(
         self,
@@ -162,27 +162,27 @@ class TransactionManager:
         """
         async with self._sending.setdefault(payload_hash, asyncio.Lock()):
             unsent = self._store.get_awaiting_parties(payload_hash)
-            sealed = unsent or self._store.require(payload_hash)
-            sender = sealed.sender
+            encrypted = unsent or self._store.require(payload_hash)
+            sender = encrypted.sender
             if not self.enclave.holds(sender):
                 raise BadRequestError("another node has sent this payload: store it again")
             self._require_present(sender)
             recipients = self._recipients(sender, parties)
             everybody = frozenset((sender, *recipients))
-            final = self._final_parties(sealed, is_sent=unsent is None)
+            final = self._final_parties(encrypted, is_sent=unsent is None)
             if final not in (None, everybody):
                 raise BadRequestError(
                     f"this payload was sent before, and its parties are {self._describe(final or ())}: "
                     "store it again to send it to other parties"
                 )
             if unsent is not None:
-                sealed = self.enclave.readdress(unsent, recipients)
-                async with self._delivery.pushed(sealed, tagged=tagged):
-                    await self._store.complete(sealed)
+                encrypted = self.enclave.readdress(unsent, recipients)
+                async with self._delivery.pushed(encrypted, tagged=tagged):
+                    await self._store.complete(encrypted)
             if transaction is not None:
                 content = PartyList(payload_hash, transaction, tuple(sorted(everybody)), terms)
-                await self._send_party_list(content, sealed, recipients, tagged=tagged)
-            return sealed
+                await self._send_party_list(content, encrypted, recipients, tagged=tagged)
+            return encrypted
 
     async def _send_party_list(
         self, content: PartyList, payload: EncryptedPayload, recipients: list[bytes], *, tagged: bool
@@ -190,13 +190,13 @@ class TransactionManager:
         """Stores the list before it is pushed, so that every attempt pushes the same list with the same terms."""
         for each in self._sharing.party_lists(payload):
             if each.content.party_list and each.content.party_list.name == content.name:
-                sealed = self.enclave.readdress(each.sealed, recipients, sender=payload.sender)
+                encrypted = self.enclave.readdress(each.encrypted, recipients, sender=payload.sender)
                 break
         else:
             signed = self._signed(encode_party_list(content), payload.sender)
-            sealed = self.enclave.seal(signed, payload.sender, recipients)
-            await self._store.put_named(sealed, content.name, is_whole=True)
-        async with self._delivery.pushed(sealed, tagged=tagged):
+            encrypted = self.enclave.encrypt(signed, payload.sender, recipients)
+            await self._store.put_named(encrypted, content.name, is_whole=True)
+        async with self._delivery.pushed(encrypted, tagged=tagged):
             pass
 
     async def send_labelled(self, label: bytes, payload: bytes, sender: bytes, parties: Sequence[bytes]) -> None:
@@ -208,9 +208,9 @@ class TransactionManager:
         content = Labelled(label, payload)
         if len(parties) > 1:
             content = Labelled(label, payload, tuple(sorted({sender, *parties})), time.time_ns() // 1000)
-        sealed = self.enclave.seal(self._signed(encode_labelled(content), sender), sender, parties)
-        async with self._delivery.pushed(sealed):
-            await self._store.put_named(sealed, content.name(sender), is_whole=True)
+        encrypted = self.enclave.encrypt(self._signed(encode_labelled(content), sender), sender, parties)
+        async with self._delivery.pushed(encrypted):
+            await self._store.put_named(encrypted, content.name(sender), is_whole=True)
 
     def _require_present(self, sender: bytes) -> None:
         if sender in self.enclave.former_keys:
@@ -242,7 +242,7 @@ class TransactionManager:
         if stored := self._store.get(name):
             return stored
         proven = self._sharing.find_proven(name[:PREFIX_BYTES])
-        return proven.sealed if proven else None
+        return proven.encrypted if proven else None
 
     def _require(self, name: bytes) -> EncryptedPayload:
         if stored := self._find(name):

@@ -281,15 +281,15 @@ class PrivateCalls:
         fields = json_body(body)
         fields.refuse_enhanced_privacy()
         sender = fields.key("from") or self._manager.enclave.default_key
-        sealed = self._manager.enclave.seal(fields.octets("payload"), sender, fields.keys("to") or [sender])
+        encrypted = self._manager.enclave.encrypt(fields.octets("payload"), sender, fields.keys("to") or [sender])
         return json_answer(
             {
-                "senderKey": to_base64(sealed.sender),
-                "cipherText": to_base64(sealed.cipher_text),
-                "cipherTextNonce": to_base64(sealed.nonce),
-                "recipientBoxes": list(map(to_base64, sealed.recipient_boxes)),
-                "recipientNonce": to_base64(sealed.recipient_nonce),
-                "recipientKeys": list(map(to_base64, sealed.recipient_keys)),
+                "senderKey": to_base64(encrypted.sender),
+                "cipherText": to_base64(encrypted.cipher_text),
+                "cipherTextNonce": to_base64(encrypted.nonce),
+                "recipientBoxes": list(map(to_base64, encrypted.recipient_boxes)),
+                "recipientNonce": to_base64(encrypted.recipient_nonce),
+                "recipientKeys": list(map(to_base64, encrypted.recipient_keys)),
             }
         )
 
@@ -299,7 +299,7 @@ class PrivateCalls:
         keys = fields.octet_list("recipientKeys", KEY_BYTES)
         if keys and len(keys) != len(boxes):
             raise BadRequestError(f"{len(boxes)} recipientBoxes for {len(keys)} recipientKeys")
-        sealed = EncryptedPayload(
+        encrypted = EncryptedPayload(
             fields.octets("senderKey", KEY_BYTES),
             fields.octets("cipherText"),
             fields.octets("cipherTextNonce", NONCE_BYTES),
@@ -307,10 +307,10 @@ class PrivateCalls:
             fields.octets("recipientNonce", NONCE_BYTES),
             keys,
         )
-        if len(sealed.cipher_text) < MAC_BYTES:
+        if len(encrypted.cipher_text) < MAC_BYTES:
             raise BadRequestError("cipherText is too short")
-        payload = self._manager.enclave.open(sealed)
-        return self._opened(payload, sealed)
+        payload = self._manager.enclave.open(encrypted)
+        return self._opened(payload, encrypted)
 
     async def groups(self, _: web.BaseRequest, __: bytes) -> web.Response:
         """Returns an empty list: resident groups belong to multiple private states, which are not offered."""

@@ -240,13 +240,13 @@ class Recovery:
         holder = member
         if (former := request.key("former")) is not None:
             if not self._parties.is_same_node(former, member):
-                return self._enclave.seal_message(own_key, member, json.dumps(response).encode(), _RESPONSE)
+                return self._enclave.encrypt_message(own_key, member, json.dumps(response).encode(), _RESPONSE)
             holder, response["former"] = former, 1
         if request.has("after"):
             response |= await self._offers(holder, request.number("after", MAX_BLOCK))
         if request.has("fetch"):
             response["bundles"] = self._bundles(holder, request.octet_list("fetch", HASH_BYTES, *PREFIX_SIZES))
-        return self._enclave.seal_message(own_key, member, json.dumps(response).encode(), _RESPONSE)
+        return self._enclave.encrypt_message(own_key, member, json.dumps(response).encode(), _RESPONSE)
 
     def _has_news(self, request: JsonObject, own_key: bytes, peer: Peer, member: bytes) -> bool:
         """Whether a request is a reason to compare. Only responses are believed, as a request can be replayed."""
@@ -403,7 +403,9 @@ class Recovery:
         if own_key in self._enclave.former_keys:
             own_key, request = self._enclave.default_key, request | {"former": format_public_key(own_key)}
         request_id = os.urandom(16).hex()
-        message = self._enclave.seal_message(own_key, key, json.dumps(request | {"id": request_id}).encode(), _REQUEST)
+        message = self._enclave.encrypt_message(
+            own_key, key, json.dumps(request | {"id": request_id}).encode(), _REQUEST
+        )
         answer = await self._peers.request(peer, "compare", message, limit=_MAX_RESPONSE, timeout=timeout)
         sender, body = self._enclave.open_message(answer, _RESPONSE)
         response = json_body(body)

@@ -2,7 +2,7 @@
 
 A payload reaches a node in three ways: from its sender; back to its sender from a recipient; or *relayed* from one
 party to another. A box always proves which member handed the payload over. The payload's nonce names its *origin*, the
-member that sealed it first, and the content names the parties.
+member that encrypted it first, and the content names the parties.
 
 A bare payload names no parties. It is relayed only together with a list of parties. Anybody can write such a list, as
 payload hashes are public, so a list counts only if it came from a member that had the payload.
@@ -42,7 +42,7 @@ _YIELD_EVERY = 50
 class Opened:
     """A payload with its decrypted content."""
 
-    sealed: EncryptedPayload
+    encrypted: EncryptedPayload
     content: Content
     own_key: bytes
     """The key of this node that opens the payload."""
@@ -51,12 +51,12 @@ class Opened:
 
     @property
     def origin(self) -> bytes:
-        return self.named_origin or self.sealed.sender
+        return self.named_origin or self.encrypted.sender
 
     @property
     def holders(self) -> frozenset[bytes]:
         """The keys at both ends of this copy's boxes."""
-        return frozenset((self.sealed.sender, *self.sealed.recipient_keys))
+        return frozenset((self.encrypted.sender, *self.encrypted.recipient_keys))
 
 
 class Sharing:
@@ -69,14 +69,14 @@ class Sharing:
         self._peers = peers
         self._indexing = asyncio.Lock()
 
-    def open(self, sealed: EncryptedPayload, origins: Iterable[bytes] = ()) -> Opened:
-        """Decrypts a payload. `origins` are further keys that may have sealed it. Raises PayloadNotFoundError."""
-        plain, recipient, origin_among = self._enclave.open_with_origin(sealed)
+    def open(self, encrypted: EncryptedPayload, origins: Iterable[bytes] = ()) -> Opened:
+        """Decrypts a payload. `origins` are further keys that may have encrypted it. Raises PayloadNotFoundError."""
+        plain, recipient, origin_among = self._enclave.open_with_origin(encrypted)
         content = parse_content(plain)
-        own_key = sealed.sender if self._enclave.holds(sealed.sender) else recipient
+        own_key = encrypted.sender if self._enclave.holds(encrypted.sender) else recipient
         # Constellation omits the recipient keys. With the key, the payload can go back to a sender that lost it.
-        sealed = sealed if sealed.recipient_keys else replace(sealed, recipient_keys=(recipient,))
-        return Opened(sealed, content, own_key, origin_among((sealed.sender, *content.parties, *origins)))
+        encrypted = encrypted if encrypted.recipient_keys else replace(encrypted, recipient_keys=(recipient,))
+        return Opened(encrypted, content, own_key, origin_among((encrypted.sender, *content.parties, *origins)))
 
     def is_proven(self, opened: Opened) -> bool:
         content = opened.content
@@ -113,7 +113,7 @@ class Sharing:
         """Stores the result of `bundle_for` at the member `source`. Raises the errors of `accept`."""
         first = self._open_received(bundle[0])
         if self.is_proven(first):
-            await self._put_proven(first.sealed)
+            await self._put_proven(first.encrypted)
             return
         await self._check(first, source)
         party_list = first.content.party_list
@@ -125,7 +125,7 @@ class Sharing:
         bare = self.open(bundle[1], [first.origin])
         if bare.origin != first.origin or bare.holders != first.holders or not bare.content.is_bare:
             raise RefusedError("a list of parties does not belong to its payload")
-        await self._store.put_with_holder(bare.sealed, self._other_end(bare))
+        await self._store.put_with_holder(bare.encrypted, self._other_end(bare))
         await self._put(first)
 
     def is_wanted(self, stored: EncryptedPayload | None, member: bytes) -> bool:
@@ -155,8 +155,8 @@ class Sharing:
         if member == opened.origin:
             return
         name = self._parties.describe(member)
-        if not content.parties and opened.origin != opened.sealed.sender:
-            raise RefusedError(f"{name} did not seal this payload first")
+        if not content.parties and opened.origin != opened.encrypted.sender:
+            raise RefusedError(f"{name} did not encrypt this payload first")
         if content.parties and not content.parties.issuperset((member, opened.origin, opened.own_key)):
             raise RefusedError(f"{name} passes on a payload of other parties")
         if content.needs_signature and not is_signed_by(opened.origin, SIGNED + content.body, content.signature):
@@ -170,18 +170,18 @@ class Sharing:
     async def _put(self, opened: Opened) -> None:
         content = opened.content
         if content.party_list:
-            await self._store.put_named(opened.sealed, content.party_list.name)
+            await self._store.put_named(opened.encrypted, content.party_list.name)
         elif content.labelled:
-            await self._store.put_named(opened.sealed, content.labelled.name(opened.origin))
-        elif content.is_bare and self._enclave.holds(opened.sealed.sender):
-            await self._store.put_with_holder(opened.sealed, self._other_end(opened))
+            await self._store.put_named(opened.encrypted, content.labelled.name(opened.origin))
+        elif content.is_bare and self._enclave.holds(opened.encrypted.sender):
+            await self._store.put_with_holder(opened.encrypted, self._other_end(opened))
         else:
-            await self._store.put(opened.sealed)
+            await self._store.put(opened.encrypted)
 
     def _other_end(self, opened: Opened) -> bytes:
         """Returns the member that handed over a payload with a single box."""
-        sealed = opened.sealed
-        return sealed.recipient_keys[0] if self._enclave.holds(sealed.sender) else sealed.sender
+        encrypted = opened.encrypted
+        return encrypted.recipient_keys[0] if self._enclave.holds(encrypted.sender) else encrypted.sender
 
     # --- giving
 
@@ -246,7 +246,7 @@ class Sharing:
         if not offered or offered[0].origin == stored.sender:  # a relayed bare payload is not accepted alone
             offered.append(opened)
         return [
-            (member, each.sealed.hash)
+            (member, each.encrypted.hash)
             for each in offered
             for member in self._audience(each)
             if not self._enclave.holds(member)
@@ -254,8 +254,8 @@ class Sharing:
 
     def _audience(self, opened: Opened) -> frozenset[bytes]:
         """Returns the keys that may have a payload without any other payload."""
-        if opened.content.is_bare and self._enclave.holds(opened.sealed.sender):
-            return opened.holders | self._store.holders(opened.sealed.hash)
+        if opened.content.is_bare and self._enclave.holds(opened.encrypted.sender):
+            return opened.holders | self._store.holders(opened.encrypted.hash)
         if opened.named_origin in opened.content.parties:
             return opened.holders | opened.content.parties
         return opened.holders
@@ -266,21 +266,21 @@ class Sharing:
 
     def _may_relay(self, party_list: Opened, bare: Opened) -> bool:
         """Whether a list of parties entitles its parties to a bare payload."""
-        if not self._is_list_of(party_list, bare.sealed):
+        if not self._is_list_of(party_list, bare.encrypted):
             return False
-        if party_list.sealed.sender == party_list.origin and not self._enclave.holds(party_list.origin):
+        if party_list.encrypted.sender == party_list.origin and not self._enclave.holds(party_list.origin):
             return True
-        common = party_list.holders & (bare.holders | self._store.holders(bare.sealed.hash))
+        common = party_list.holders & (bare.holders | self._store.holders(bare.encrypted.hash))
         return not all(map(self._enclave.holds, common))
 
     def _address(self, opened: Opened, member: bytes) -> EncryptedPayload:
         """Returns the payload with one box, between this node and the member."""
-        sealed = opened.sealed
-        if member == opened.origin == sealed.sender:
-            return sealed
-        if self._enclave.holds(sealed.sender) and (part := for_recipient(sealed, member)):
+        encrypted = opened.encrypted
+        if member == opened.origin == encrypted.sender:
+            return encrypted
+        if self._enclave.holds(encrypted.sender) and (part := for_recipient(encrypted, member)):
             return part
-        part = self._enclave.readdress(sealed, [member], sender=opened.own_key)
+        part = self._enclave.readdress(encrypted, [member], sender=opened.own_key)
         # Both ends can open a box. The origin gets its payload back as its own.
         return replace(part, sender=member, recipient_keys=(opened.own_key,)) if member == opened.origin else part
 

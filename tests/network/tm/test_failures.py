@@ -110,23 +110,23 @@ def test_foreign_sender_is_refused(network):
 def test_strangers_push_is_refused(network, pinned):
     one, _ = network.start(2, pinned=pinned)
     unknown = generate_key_pair()
-    sealed = Enclave([unknown]).seal(b"buy my coin", unknown.public, [one.pair.public])
-    answer = one.call_public("POST", "/push", encode_payload(sealed))
+    encrypted = Enclave([unknown]).encrypt(b"buy my coin", unknown.public, [one.pair.public])
+    answer = one.call_public("POST", "/push", encode_payload(encrypted))
     assert answer.status == 403
     assert stored(one) == 0
 
 
 def test_push_for_somebody_else_is_refused(network):
     one, two, three = network.start(3)
-    sealed = Enclave([two.pair]).seal(b"payload", two.pair.public, [three.pair.public])
-    assert one.call_public("POST", "/push", encode_payload(sealed)).status == 404
+    encrypted = Enclave([two.pair]).encrypt(b"payload", two.pair.public, [three.pair.public])
+    assert one.call_public("POST", "/push", encode_payload(encrypted)).status == 404
     assert stored(one) == 0
 
 
 def test_push_with_many_boxes_is_refused(network):
     one, two, three = network.start(3)
-    sealed = Enclave([two.pair]).seal(b"payload", two.pair.public, [one.pair.public, three.pair.public])
-    assert one.call_public("POST", "/push", encode_payload(sealed)).status == 400
+    encrypted = Enclave([two.pair]).encrypt(b"payload", two.pair.public, [one.pair.public, three.pair.public])
+    assert one.call_public("POST", "/push", encode_payload(encrypted)).status == 400
 
 
 @pytest.mark.parametrize("pinned", [True, False])
@@ -283,11 +283,11 @@ def test_flooding_peer_delays_no_other_peer(network, content):
 def test_member_cannot_corrupt_a_payload_before_a_party_receives_it(network):
     """The first recipient knows the cipher text and thus the hash; whatever is stored under that hash must decrypt."""
     one, two, three = network.start(3)
-    sealed = Enclave([one.pair]).seal(b"payload", one.pair.public, [two.pair.public])
+    encrypted = Enclave([one.pair]).encrypt(b"payload", one.pair.public, [two.pair.public])
     spoilt = replace(
-        Enclave([three.pair]).seal(b"", three.pair.public, [two.pair.public]), cipher_text=sealed.cipher_text
+        Enclave([three.pair]).encrypt(b"", three.pair.public, [two.pair.public]), cipher_text=encrypted.cipher_text
     )
-    assert spoilt.hash == sealed.hash
+    assert spoilt.hash == encrypted.hash
     assert two.call_public("POST", "/push", encode_payload(spoilt)).status == 404
-    assert two.call_public("POST", "/push", encode_payload(sealed)).status == 200
-    assert two.reads(base64.b64encode(sealed.hash).decode()) == b"payload"
+    assert two.call_public("POST", "/push", encode_payload(encrypted)).status == 200
+    assert two.reads(base64.b64encode(encrypted.hash).decode()) == b"payload"

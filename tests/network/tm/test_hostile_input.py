@@ -164,8 +164,8 @@ def test_odd_paths_and_methods(lone, private):
 
 def test_mangled_messages_between_managers(network):
     one, two = network.start(2)
-    sealed = Enclave([two.pair]).seal(b"payload", two.pair.public, [one.pair.public])
-    push = encode_payload(sealed)
+    encrypted = Enclave([two.pair]).encrypt(b"payload", two.pair.public, [one.pair.public])
+    push = encode_payload(encrypted)
     info = encode_party_info(PartyInfo(two.url, ((two.pair.public, two.url),), (two.url,)))
     chance = random.Random(7)
     connections = Connections(one)

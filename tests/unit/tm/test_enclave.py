@@ -1,4 +1,4 @@
-"""Sealing and opening, against NaCl's published example and against each other."""
+"""Encrypting and opening, against NaCl's published example and against each other."""
 
 from __future__ import annotations
 
@@ -44,43 +44,43 @@ def test_cipher_text_is_nacls_secretbox(monkeypatch):
     draws = iter([FIRST_KEY, b"r" * 24])
     monkeypatch.setattr("quorumkit.tm.enclave.os.urandom", lambda _: next(draws))
     monkeypatch.setattr("quorumkit.tm.enclave._nonce_of", lambda *_: NONCE)
-    assert Enclave([ALICE]).seal(MESSAGE, ALICE.public, [BOB.public]).cipher_text == BOXED
+    assert Enclave([ALICE]).encrypt(MESSAGE, ALICE.public, [BOB.public]).cipher_text == BOXED
 
 
 def test_recipient_box_is_nacls_box(monkeypatch):
     draws = iter([MESSAGE[:32], NONCE])
     monkeypatch.setattr("quorumkit.tm.enclave.os.urandom", lambda _: next(draws))
-    (box,) = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public]).recipient_boxes
+    (box,) = Enclave([ALICE]).encrypt(b"payload", ALICE.public, [BOB.public]).recipient_boxes
     # The box of a message's beginning is the beginning of its box, but for the authenticator in the first 16 bytes.
     assert box[16:] == BOXED[16:48]
 
 
 def test_only_parties_can_read():
-    sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public, CAROL.public])
+    encrypted = Enclave([ALICE]).encrypt(b"payload", ALICE.public, [BOB.public, CAROL.public])
     for pair in (BOB, CAROL):
-        part = for_recipient(sealed, pair.public)
+        part = for_recipient(encrypted, pair.public)
         assert part is not None
         assert part.recipient_keys == (pair.public,)
         assert len(part.recipient_boxes) == 1
-        assert part.hash == sealed.hash
+        assert part.hash == encrypted.hash
         assert Enclave([pair]).open(part) == b"payload"
     with pytest.raises(PayloadNotFoundError):
-        Enclave([generate_key_pair()]).open(sealed)
-    assert for_recipient(sealed, generate_key_pair().public) is None
+        Enclave([generate_key_pair()]).open(encrypted)
+    assert for_recipient(encrypted, generate_key_pair().public) is None
 
 
-def test_resealed_payload_keeps_its_original_sender():
-    sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
-    copy = Enclave([BOB]).readdress(sealed, [CAROL.public], sender=BOB.public)
+def test_readdressed_payload_keeps_its_original_sender():
+    encrypted = Enclave([ALICE]).encrypt(b"payload", ALICE.public, [BOB.public])
+    copy = Enclave([BOB]).readdress(encrypted, [CAROL.public], sender=BOB.public)
     assert copy.sender == BOB.public
     assert Enclave([CAROL]).named_sender(copy, [BOB.public, CAROL.public, ALICE.public]) == ALICE.public
-    of_another_program = replace(sealed, nonce=NONCE)
+    of_another_program = replace(encrypted, nonce=NONCE)
     assert Enclave([BOB]).named_sender(of_another_program, [ALICE.public, BOB.public]) is None
 
 
 def test_box_of_another_party_does_not_open():
-    sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public, CAROL.public])
-    bobs = for_recipient(sealed, BOB.public)
+    encrypted = Enclave([ALICE]).encrypt(b"payload", ALICE.public, [BOB.public, CAROL.public])
+    bobs = for_recipient(encrypted, BOB.public)
     assert bobs is not None
     with pytest.raises(PayloadNotFoundError):
         Enclave([CAROL]).open(replace(bobs, recipient_keys=(CAROL.public,)))
@@ -90,50 +90,50 @@ def test_box_of_another_party_does_not_open():
 
 def test_sender_reads_what_it_sent():
     alice = Enclave([ALICE])
-    sealed = alice.seal(b"payload", ALICE.public, [BOB.public])
-    assert alice.open(sealed) == b"payload"
-    assert alice.open_with_origin(sealed)[1] == BOB.public
+    encrypted = alice.encrypt(b"payload", ALICE.public, [BOB.public])
+    assert alice.open(encrypted) == b"payload"
+    assert alice.open_with_origin(encrypted)[1] == BOB.public
 
 
 def test_payload_without_keys_opens_for_its_recipient():
-    sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
-    bare = replace(sealed, recipient_keys=())
+    encrypted = Enclave([ALICE]).encrypt(b"payload", ALICE.public, [BOB.public])
+    bare = replace(encrypted, recipient_keys=())
     assert Enclave([CAROL, BOB]).open(bare) == b"payload"
     assert Enclave([CAROL, BOB]).open_with_origin(bare)[1] == BOB.public
 
 
 def test_payload_for_the_sender_alone():
     alice = Enclave([ALICE])
-    assert alice.open(alice.seal(b"secret", ALICE.public, [ALICE.public])) == b"secret"
+    assert alice.open(alice.encrypt(b"secret", ALICE.public, [ALICE.public])) == b"secret"
 
 
 def test_requested_reader_is_used():
-    sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
+    encrypted = Enclave([ALICE]).encrypt(b"payload", ALICE.public, [BOB.public])
     both = Enclave([CAROL, BOB])
-    assert both.open(sealed, BOB.public) == b"payload"
+    assert both.open(encrypted, BOB.public) == b"payload"
     with pytest.raises(PayloadNotFoundError):
-        both.open(sealed, CAROL.public)
+        both.open(encrypted, CAROL.public)
 
 
 def test_wrong_sender_is_detected():
-    sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
+    encrypted = Enclave([ALICE]).encrypt(b"payload", ALICE.public, [BOB.public])
     with pytest.raises(PayloadNotFoundError):
-        Enclave([BOB]).open(replace(sealed, sender=CAROL.public))
+        Enclave([BOB]).open(replace(encrypted, sender=CAROL.public))
 
 
 @pytest.mark.parametrize("part", ["cipher_text", "nonce", "recipient_nonce", "sender"])
 def test_changed_bit_is_detected(part):
-    sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
-    changed = bytearray(getattr(sealed, part))
+    encrypted = Enclave([ALICE]).encrypt(b"payload", ALICE.public, [BOB.public])
+    changed = bytearray(getattr(encrypted, part))
     changed[0] ^= 1
     changes: dict[str, Any] = {part: bytes(changed)}
     with pytest.raises(PayloadNotFoundError):
-        Enclave([BOB]).open(replace(sealed, **changes))
+        Enclave([BOB]).open(replace(encrypted, **changes))
 
 
 def test_readdressing_keeps_the_hash_and_the_payload():
     alice = Enclave([ALICE])
-    stored = alice.seal(b"payload", ALICE.public, [ALICE.public])
+    stored = alice.encrypt(b"payload", ALICE.public, [ALICE.public])
     sent = alice.readdress(stored, [BOB.public])
     assert sent.hash == stored.hash
     assert Enclave([BOB]).open(sent) == b"payload"
@@ -141,25 +141,25 @@ def test_readdressing_keeps_the_hash_and_the_payload():
 
 def test_only_the_nodes_own_keys_send():
     with pytest.raises(BadRequestError, match="not a key of this transaction manager"):
-        Enclave([ALICE]).seal(b"payload", BOB.public, [CAROL.public])
+        Enclave([ALICE]).encrypt(b"payload", BOB.public, [CAROL.public])
 
 
 def test_low_order_point_is_refused_as_a_party():
     with pytest.raises(UnknownPartyError, match="cannot be a TM public key"):
-        Enclave([ALICE]).seal(b"payload", ALICE.public, [bytes(32)])
+        Enclave([ALICE]).encrypt(b"payload", ALICE.public, [bytes(32)])
 
 
 def test_payload_from_a_point_of_low_order_is_not_for_this_node():
-    sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
+    encrypted = Enclave([ALICE]).encrypt(b"payload", ALICE.public, [BOB.public])
     with pytest.raises(PayloadNotFoundError):
-        Enclave([BOB]).open(replace(sealed, sender=bytes(32)))
+        Enclave([BOB]).open(replace(encrypted, sender=bytes(32)))
 
 
 def test_cache_of_shared_keys_is_bounded(monkeypatch):
     monkeypatch.setattr(enclave, "_MAX_SHARED_KEYS", 3)
     alice = Enclave([ALICE])
     for _ in range(10):
-        alice.seal(b"", ALICE.public, [generate_key_pair().public])
+        alice.encrypt(b"", ALICE.public, [generate_key_pair().public])
     assert len(alice._shared) <= 3
 
 
@@ -171,12 +171,12 @@ def test_private_keys_are_not_printed():
 
 @settings(max_examples=30)
 @given(st.binary(max_size=5000), st.integers(1, 4))
-def test_sealed_payload_round_trips(payload, parties):
+def test_encrypted_payload_round_trips(payload, parties):
     pairs = [generate_key_pair() for _ in range(parties)]
-    sealed = Enclave([ALICE]).seal(payload, ALICE.public, [pair.public for pair in pairs])
-    assert len(sealed.cipher_text) == len(payload) + 16
+    encrypted = Enclave([ALICE]).encrypt(payload, ALICE.public, [pair.public for pair in pairs])
+    assert len(encrypted.cipher_text) == len(payload) + 16
     for pair in pairs:
-        assert Enclave([pair]).open(sealed) == payload
+        assert Enclave([pair]).open(encrypted) == payload
 
 
 def test_example_keys_belong_together():

@@ -285,18 +285,18 @@ async def test_digests_from_peers_are_validated(tmp_path: Path) -> None:
 
         def message(value: int, number: int, block: int = 1) -> bytes:
             content = record.pack(b"c" * 20, block, value.to_bytes(32), number)
-            return peer.seal_message(pair.public, own, content)
+            return peer.encrypt_message(pair.public, own, content)
 
         one, two = message(1, 10), message(2, 11)
         assert [await send(each) for each in (one, two, one)] == [200] * 3
         assert {value for _, _, _, value in (await received_digests(first))[1]} == {2}
-        assert await send(Enclave([stranger]).seal_message(stranger.public, own, b"")) == 403
-        backwards = first.manager.enclave.seal_message(own, pair.public, b"")
+        assert await send(Enclave([stranger]).encrypt_message(stranger.public, own, b"")) == 403
+        backwards = first.manager.enclave.encrypt_message(own, pair.public, b"")
         wrong = [
             *(b"", one[:-1], one[:80], one[:88], b"\0" * len(one), backwards),
             own + pair.public + backwards[64:],
             pair.public + own + backwards[64:],
-            *(peer.seal_message(pair.public, own, content) for content in (b"x", bytes(record.size * 1001))),
+            *(peer.encrypt_message(pair.public, own, content) for content in (b"x", bytes(record.size * 1001))),
             *(message(3, 2**63), message(3, 12, block=2**63)),
         ]
         assert [await send(each) for each in wrong] == [400] * len(wrong)
@@ -375,9 +375,9 @@ async def test_stored_payload_is_found_with_the_parties_of_its_transaction(tmp_p
 
 async def test_lost_store_is_refilled_by_another_party_if_the_sender_has_left(tmp_path: Path) -> None:
     members = gone, here, there = places(tmp_path, 3)
-    sealed = json.dumps({"version": 1, "parties": [member.key for member in members]}).encode()
+    for_all = json.dumps({"version": 1, "parties": [member.key for member in members]}).encode()
     async with gone.running() as first, here.running() as second, there.running() as third:
-        key = await first.send(sealed, second, third)
+        key = await first.send(for_all, second, third)
         signed = await store_raw(first, b"signed by a client")
         assert (await send_signed(first, signed, second, third))[0] == 200
         not_its = await first.send(json.dumps({"parties": [gone.key, here.key]}).encode(), second)
@@ -392,7 +392,7 @@ async def test_lost_store_is_refilled_by_another_party_if_the_sender_has_left(tm
 
         await until(refilled)
         _, answer = await third.call("POST", "/receivemany", {"keys": [key, not_its, bare]})
-        expected = {"payload": base64.b64encode(sealed).decode(), "sender": gone.key}
+        expected = {"payload": base64.b64encode(for_all).decode(), "sender": gone.key}
         assert answer["payloads"] == [expected, None, None]
         found = await with_parties(third, signed)
         assert found is not None
@@ -411,17 +411,17 @@ async def test_only_the_sender_of_a_payload_sets_its_parties(tmp_path: Path) -> 
 async def test_copy_of_a_payload_is_refused_before_the_payload_itself_arrives(tmp_path: Path) -> None:
     async with network(tmp_path, 3) as (first, second, third):
         keys = [parse_public_key(each.key) for each in (first, second, third)]
-        sealed = first.manager.enclave.seal(b"call", keys[0], keys[1:])
-        received = for_recipient(sealed, keys[1])
+        encrypted = first.manager.enclave.encrypt(b"call", keys[0], keys[1:])
+        received = for_recipient(encrypted, keys[1])
         assert received is not None
         copy = second.manager.enclave.readdress(received, [keys[2]], sender=keys[1])
-        assert copy.hash == sealed.hash
-        with pytest.raises(RefusedError, match="did not seal this payload first"):
+        assert copy.hash == encrypted.hash
+        with pytest.raises(RefusedError, match="did not encrypt this payload first"):
             await third.manager.accept(copy)
-        part = for_recipient(sealed, keys[2])
+        part = for_recipient(encrypted, keys[2])
         assert part is not None
         await third.manager.accept(part)
-        _, answer = await third.call("POST", "/receivemany", {"keys": [base64.b64encode(sealed.hash).decode()]})
+        _, answer = await third.call("POST", "/receivemany", {"keys": [base64.b64encode(encrypted.hash).decode()]})
         assert answer["payloads"][0]["sender"] == first.key
 
 

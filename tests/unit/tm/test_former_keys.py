@@ -58,14 +58,14 @@ async def test_all_nodes_refuse_a_stolen_key(tmp_path):
     async with running(*members) as (first, second, third):
         for victim, recipient in ((first, old), (second, second.manager.enclave.default_key)):
             with pytest.raises(RefusedError):
-                await victim.manager.accept(thief.seal(b"forged", old, [recipient]))
+                await victim.manager.accept(thief.encrypt(b"forged", old, [recipient]))
         with pytest.raises(WireError):
-            await first.manager.digests.accept(thief.seal_message(old, old, b""))
+            await first.manager.digests.accept(thief.encrypt_message(old, old, b""))
 
         async def offers_to_old_key(asker):
             enclave, request = asker.manager.enclave, {"id": "1", "after": 0, "former": b64(old)}
             ends = enclave.default_key, base64.b64decode(there.key)
-            message = enclave.seal_message(*ends, json.dumps(request).encode(), recovery._REQUEST)
+            message = enclave.encrypt_message(*ends, json.dumps(request).encode(), recovery._REQUEST)
             answer = await second.manager.recovery.answer(message)
             return json.loads(enclave.open_message(answer, recovery._RESPONSE)[1]).get("hashes", [])
 

@@ -119,8 +119,8 @@ async def try_everything(content: bytes) -> list[str | None]:
     async with peer_that(send) as (client, peer):
         reported = [await outcome(client.ask(peer)), await outcome(client.ask_to_resend(peer, OWN.public))]
         peer.dialect = Dialect.CLASSIC
-        sealed = enclave.seal(b"x", OWN.public, [THEIRS.public])
-        return [*reported, await outcome(client.push_again(sealed, THEIRS.public, THEIRS.public))]
+        encrypted = enclave.encrypt(b"x", OWN.public, [THEIRS.public])
+        return [*reported, await outcome(client.push_again(encrypted, THEIRS.public, THEIRS.public))]
 
 
 @pytest.mark.parametrize("case", RAW)

@@ -172,14 +172,16 @@ async def test_earlier_release_resends_at_each_start_and_has_version_1(tmp_path,
 
 
 def forge(forger: Running, origin: Running, recipient: Running, content: bytes):
-    """Seals content under a nonce that names another member as its origin."""
+    """Encrypts content under a nonce that names another member as its origin."""
     nonce_of = enclave_module._nonce_of
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(enclave_module, "_nonce_of", lambda _, master: nonce_of(parse_public_key(origin.key), master))
-        sealed = forger.manager.enclave.seal(content, parse_public_key(forger.key), [parse_public_key(recipient.key)])
+        encrypted = forger.manager.enclave.encrypt(
+            content, parse_public_key(forger.key), [parse_public_key(recipient.key)]
+        )
     if origin is not recipient:
-        return sealed
-    return replace(sealed, sender=parse_public_key(origin.key), recipient_keys=(parse_public_key(forger.key),))
+        return encrypted
+    return replace(encrypted, sender=parse_public_key(origin.key), recipient_keys=(parse_public_key(forger.key),))
 
 
 async def test_payload_in_the_name_of_another_member_is_refused(tmp_path):

@@ -93,7 +93,7 @@ async def test_party_that_was_left_out_fetches_from_any_other(tmp_path, rotating
     async with running(cheat, holder) as (first, second):
         name, party = await send(first, holder, victim, to=[holder]), holder.key
         expected = await arrived(second, name)
-        unproven = first.manager.enclave.seal(b"", b64decode(cheat.key), [b64decode(victim.key)])
+        unproven = first.manager.enclave.encrypt(b"", b64decode(cheat.key), [b64decode(victim.key)])
         unproven = replace(unproven, cipher_text=second.manager.receive(b64decode(name))[1].cipher_text)
     async with running(victim) as (third,):
         await third.manager._store.put(unproven)
