@@ -221,20 +221,26 @@ func TestPrivateFileOfAnotherNodeIsRefusedAndCanBeReplaced(t *testing.T) {
 	wantError(t, err, "another node")
 
 	must(0, add(n.Store, own+"/public.history"))
-	offer := func(exports string, isTrusted bool) (Added, error) {
+	offer := func(exports string, how Offer) (Added, error) {
 		content := bytes.NewReader(must(os.ReadFile(exports + "/ours.history")))
-		return n.Add(content, Offer{Trusted: isTrusted, accounts: []common.Address{accountOf("party")}}, silent)
+		how.accounts = []common.Address{accountOf("party")}
+		return n.Add(content, how, silent)
 	}
-	_, err = offer(others, false)
+	_, err = offer(others, Offer{})
 	wantError(t, err, "another node")
-	must(offer(others, true))
-	_, err = offer(recordedIn, false) // it names no account
+	must(offer(others, Offer{Trusted: true}))
+	_, err = offer(recordedIn, Offer{}) // it names no account
 	wantError(t, err, "has another private history")
-	if !must(offer(own, false)).Changed || must(offer(own, false)).Changed {
+	if !must(offer(own, Offer{})).Changed || must(offer(own, Offer{})).Changed {
 		t.Error("only the first offer changes the history")
 	}
+	_, err = offer(others, Offer{Trusted: true})
+	wantError(t, err, "another node")
 	if refusals := n.compare(t, "party"); refusals != nil {
 		t.Error(refusals)
+	}
+	if !must(offer(others, Offer{Forced: true})).Changed {
+		t.Error("the forced file has not replaced the present one")
 	}
 }
 

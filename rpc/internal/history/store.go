@@ -133,6 +133,7 @@ func (s *Store) probe(number int) verdict {
 type Offer struct {
 	Hash    string // of the old chain's last block, if the network knows it
 	Trusted bool   // the operator has exported the file, so that checksums are enough
+	Forced  bool   // a private file replaces the present one, whichever node it names
 	Size    uint64 // 0 if it is unknown
 
 	accounts []common.Address // of this node
@@ -209,8 +210,8 @@ func (s *Store) Add(source io.Reader, offer Offer, progress Progress) (result Ad
 			result.Changed = !isWhole || !slices.EqualFunc(f.segments, present.segments, func(a, b *segment) bool { return a.outline == b.outline })
 			err = check(f, offer, progress)
 		}
-		if err == nil && result.Private && !offer.Trusted {
-			err = checkOwner(f, offer.accounts, isWhole && result.Changed)
+		if err == nil && result.Private && result.Changed {
+			err = checkOwner(f, offer, isWhole)
 		}
 		if err == nil {
 			err = cmp.Or(os.Rename(p.incoming(), p.path), s.load(p).err, syncDirectory(filepath.Dir(p.path)))
@@ -247,14 +248,18 @@ func (s *Store) checkPublic(f *file, offer Offer, progress Progress) error {
 	return err
 }
 
-// checkOwner keeps out another node's private file, with which this node would silently lack its own logs.
-func checkOwner(f *file, accounts []common.Address, replaces bool) error {
-	isOwn, err := f.isFrom(accounts)
+// checkOwner keeps out another node's private file, with which this node would silently lack its own logs. The operator's
+// word is enough for a first file, as a member may have moved without its accounts.
+func checkOwner(f *file, offer Offer, replaces bool) error {
+	if offer.Forced || offer.Trusted && !replaces {
+		return nil
+	}
+	isOwn, err := f.isFrom(offer.accounts)
 	if err == nil && replaces && !isOwn {
 		err = errors.New("the node has another private history")
 	}
 	if err != nil {
-		return fmt.Errorf("%w; if the file is this node's own, add --trust", err)
+		return fmt.Errorf("%w; if the file is this node's own, give it to `quorumkit history add --trust`", err)
 	}
 	return nil
 }

@@ -89,7 +89,7 @@ def add(files: Sequence[Path], named: Sequence[str], trust: bool, nodes: OpenNet
     from quorumkit.migration.history import add_history, last_old_hash
 
     with ProgressLine(quiet=as_json) as progress:
-        added = asyncio.run(add_history(nodes, nodes.chosen(named), files, progress, trusted=trust))
+        added = asyncio.run(add_history(nodes, nodes.chosen(named), files, progress, trusted=trust, forced=trust))
     if as_json:
         print_json({"network": nodes.spec.name, "history": [*map(asdict, added)]})
         return

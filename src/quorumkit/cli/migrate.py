@@ -92,7 +92,7 @@ def time_choices(convert: Sequence[str], keep: Sequence[str]) -> TimeChoices:
     multiple=True,
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     metavar="FILE",
-    help="With an export as OLD: a file of your own `export history`, as for `history add --trust`.",
+    help="With an export as OLD: a file of your own `export history`. Its blocks are not checked again.",
 )
 @click.option("--prepare", is_flag=True, help="Only export the history so far, while the applications still run.")
 @click.option("--no-history", is_flag=True, help="Leave the old blocks, receipts and logs behind.")

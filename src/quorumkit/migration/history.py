@@ -171,15 +171,22 @@ def _moved_block(directory: NetworkDirectory, state: Path) -> tuple[int, str] | 
 
 
 async def add_history(
-    network: OpenNetwork, names: Sequence[str], files: Sequence[Path], progress: Progress, *, trusted: bool
+    network: OpenNetwork,
+    names: Sequence[str],
+    files: Sequence[Path],
+    progress: Progress,
+    *,
+    trusted: bool,
+    forced: bool = False,
 ) -> list[AddedHistory]:
     """Gives files to running nodes. Each node checks all blocks against their headers, unless the files are `trusted`.
+    Only a `forced` file replaces its private history without naming one of its accounts.
 
     Raises:
         UsageError: the network takes no history, or a private one would reach several nodes.
         NodeError: a node refuses a file.
     """
-    offer = {"hash": last_old_hash(network), "trusted": trusted}
+    offer = {"hash": last_old_hash(network), "trusted": trusted, "forced": forced}
     private = [file for file in files if _may_be_private(file)]
     if private and len(names) > 1:
         raise UsageError(f"{private[0]}: a private history, or a pipe, is for one node", hint="name it with --node")

@@ -63,7 +63,7 @@ def test_parties_come_from_the_history_without_reading_its_blocks(command, progr
 class Receiver(socketserver.StreamRequestHandler):
     def handle(self):
         offer, content = json.loads(self.rfile.readline()), self.rfile.read()
-        self.server.received.append((offer["hash"], offer["trusted"], content))
+        self.server.received.append((offer["hash"], offer["trusted"], offer["forced"], content))
         result = LAST | {"private": content == PRIVATE.read_bytes(), "changed": True}
         self.wfile.write(json.dumps({"result": result}).encode() + b"\n")
 
@@ -93,7 +93,7 @@ def test_private_file_goes_to_one_node_after_the_public_one(command, moved):
     assert "is for one node" in refused.err
     assert f"check that its hash was {BLOCK_HASH}" in unknown.err
     assert "node1 now has its private history up to block 5" in done.out
-    assert server.received[1:] == [(BLOCK_HASH, True, file.read_bytes()) for file in (PUBLIC, PRIVATE)]
+    assert server.received[1:] == [(BLOCK_HASH, True, True, file.read_bytes()) for file in (PUBLIC, PRIVATE)]
     assert "its JSON-RPC server does not run" in command("history", "add", "--node", "2", PUBLIC).err
 
 
