@@ -84,6 +84,7 @@ func (a *agreement) blockRan(changed []common.Address) {
 	defer a.unlockAll()
 	for _, contract := range changed {
 		a.changed(contract)
+		a.clearSettled(contract)
 	}
 	for group, contracts := range a.inHeldGroups {
 		if a.holds[group].At == 0 {
@@ -237,6 +238,19 @@ func (a *agreement) compare() {
 			}
 		} else if a.differing[claim] {
 			a.recovery.suspect(parties...)
+		}
+	}
+}
+
+// clearSettled ends the differences that have gone because results were added to an old block. That happens if a held group takes
+// over a contract of which this node has an outdated copy in another group.
+func (a *agreement) clearSettled(contract common.Address) {
+	for _, claim := range a.claims[contract] {
+		if !a.differing[claim] {
+			continue
+		}
+		if own, err := readAt(a.store.db, key(digestKey, contract[:]), claim.block); err == nil && common.BytesToHash(own) == claim.digest {
+			delete(a.differing, claim)
 		}
 	}
 }

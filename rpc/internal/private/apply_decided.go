@@ -68,7 +68,7 @@ func (r *registry) needsSnapshot(h *handover, own []string) bool {
 }
 
 func (r *blockRun) applyDecided(h *handover, change decidedChange, step waiting) (err error) {
-	needsSnapshot := r.registry.needsSnapshot(h, change.Own)
+	needsSnapshot := r.registry.needsSnapshot(h, change.Own) || overlaps(change.Own, h.after()) && r.registry.isVoidedSince(change)
 	isHeld := slices.ContainsFunc(step.Groups, func(group common.Hash) bool { return r.held[group].At != 0 })
 	var received *receivedSnapshot
 	if needsSnapshot && !isHeld {

@@ -1,6 +1,7 @@
 package private
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -40,6 +41,13 @@ func (n *network) wantHeld(contract common.Address, executors ...*Node) {
 func (n *network) untilFree(executors ...*Node) {
 	n.Helper()
 	n.commit(executors...)
+	defer func() {
+		if n.Failed() {
+			for _, x := range executors {
+				n.Logf("status of %v: %+v", x.Manager.LastIdentity().Keys, x.Status())
+			}
+		}
+	}()
 	for _, x := range executors {
 		n.until("no group is held", func() bool { return len(x.currentHolds()) == 0 && n.isComplete(x) })
 	}
@@ -319,7 +327,12 @@ func TestContractsWithoutTagsBecomeFinalWhenADepartedPartyIsRemoved(t *testing.T
 	c.edit("D", hasLeft, a, b)
 	c.upgrade(a, b).commit(a, b)
 	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("D", contract))
+	// The late payload still creates a contract in the old group, so B learns of it from A's digest and fetches it.
+	c.edit("B", func(m *fakeManager) { m.fetches = true })
 	c.deliver("D", "A")
+	for _, x := range []*Node{a, b} {
+		c.until("the late payload has run", func() bool { _, exists := x.Contract(crypto.CreateAddress(c.account(1), 0)); return exists })
+	}
 	c.untilFree(a, b)
 	c.wantValue(contract, 0, 0, a, b)
 	c.wantValue(contract, 1, 11, a, b)
@@ -346,6 +359,67 @@ func TestAbsentPartyLearnsOfItsRemovalAndCanObject(t *testing.T) {
 	}
 }
 
+func TestHandedOverStateOutlastsALaterVoid(t *testing.T) {
+	c, a, b, d := finalBoxes(t)
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.untilFree(a, b, d)
+	var lost []string
+	c.edit("A", func(m *fakeManager) { lost = slices.Collect(maps.Keys(m.payloads)) })
+	marker := c.set(a, 0, contract, 1, 11, ab...)
+	c.edit("A", func(m *fakeManager) { lost = without(slices.Collect(maps.Keys(m.payloads)), lost...) })
+	c.commit(a, b, d)
+	c.change(map[string]*Node{"A": a, "B": b, "D": d}, "A", adding("D", contract))
+	for _, party := range ab {
+		c.edit(party, func(m *fakeManager) { delete(m.payloads, lost[0]) })
+	}
+	a, b = c.rebuild("A"), c.rebuild("B")
+	c.commit(a, b)
+	c.void(a, b)
+	c.untilFree(a, b, d)
+	c.wantReceipt(marker, reasonVoided, a, b)
+	c.wantValue(contract, 1, 11, a, b, d)
+
+	a = c.rebuild("A")
+	c.untilFree(a)
+	c.wantValue(contract, 1, 11, a)
+}
+
+// beforeNewKeys returns a final contract of A and B. A has stopped, and its node may go on with the later keys.
+func beforeNewKeys(t *testing.T, later ...string) (n *network, b *Node, contract common.Address) {
+	n = newNetwork(t, slices.Concat(ab, later)...).upgrade()
+	for _, key := range append([]string{"A"}, later...) {
+		n.managers[key].name = "node1"
+	}
+	a, b := n.node("A", t.TempDir()), n.running("B")
+	stop := n.start(a)
+	n.commit(a, b)
+	_, contract = n.private(a, 0, nil, box, "B")
+	n.commit(a, b)
+	stop()
+	return n, b, contract
+}
+
+func TestOutdatedCopyDoesNotStopAContractThatIsHandedBack(t *testing.T) {
+	n, b, contract := beforeNewKeys(t, "L", "N")
+	lost := n.running("L")
+	n.edit("A", hasLeft, b, lost)
+	n.withholding("B", []string{"A"}, func() {
+		n.change(map[string]*Node{"L": lost, "B": b}, "B", replacing("A", "L", contract))
+	})
+	n.set(b, 0, contract, 1, 21, "L")
+	n.commit(lost, b)
+
+	// The node returns from a backup with its first key, and voids the contract's move, whose payloads it lacks.
+	n.edit("L", hasLeft, b)
+	x := n.rotate("A", "N", b)
+	n.edit("B", hasLeft, x)
+	n.void(x)
+	n.edit("B", func(m *fakeManager) { m.hasLeft = false }, x, b)
+	n.untilFree(x)
+	n.change(map[string]*Node{"N": x, "B": b}, "B", replacing("L", "N", contract))
+	n.wantValue(contract, 1, 21, x, b)
+}
+
 func TestImportIsFinalAndSurvivesARebuild(t *testing.T) {
 	c, a, b, _ := finalBoxes(t)
 	contract := common.Address{1}
@@ -362,14 +436,7 @@ func TestImportIsFinalAndSurvivesARebuild(t *testing.T) {
 }
 
 func TestNewKeyTakesOverFinalContractsAndTheOldOneCannotVoidThem(t *testing.T) {
-	n := newNetwork(t, "A", "B", "N").upgrade()
-	n.managers["A"].name, n.managers["N"].name = "node1", "node1"
-	a, b := n.node("A", t.TempDir()), n.running("B")
-	stop := n.start(a)
-	n.commit(a, b)
-	_, contract := n.private(a, 0, nil, box, "B")
-	n.commit(a, b)
-	stop()
+	n, b, contract := beforeNewKeys(t, "N")
 	x := n.rotate("A", "N", b)
 	n.change(map[string]*Node{"A": x, "N": x, "B": b}, "A", replacing("A", "N", contract))
 	n.set(x, 0, contract, 1, 21, "B")
@@ -382,6 +449,20 @@ func TestNewKeyTakesOverFinalContractsAndTheOldOneCannotVoidThem(t *testing.T) {
 	thief.publishAlone(t.Context(), x.newMotion(decision{Kind: voidVote, Number: 1, Span: span{1, positionOf(block, 0)}}, ab, []string{"B"}))
 	n.commit(x, b)
 	n.wantValue(contract, 1, 21, x, b)
+}
+
+func TestNodeIsAskedToVoidInAGroupOfItsFormerKey(t *testing.T) {
+	n, b, _ := beforeNewKeys(t, "N")
+	hash, secret := make([]byte, tm.HashBytes), b.ledger.registry.standing(partiesHash(ab)).key
+	lost := n.public(1, &MarkerAddress, secret.tagged(hash, markerInput(hash, n.account(1), 0))).Hash()
+	x := n.rotate("A", "N", b)
+	n.commit(x, b)
+	if held := x.Status().Held; len(held) != 1 || !slices.Equal(held[0].Missing, []string{"B", "N"}) {
+		t.Fatalf("both have to be asked: %+v", held)
+	}
+	n.void(b, x)
+	n.untilFree(x, b)
+	n.wantReceipt(lost, reasonVoided, x, b)
 }
 
 func TestUntaggedProposalCannotTouchAFinalContract(t *testing.T) {

@@ -150,10 +150,14 @@ func (k *Keeper) describeHolds() []Hold {
 		if offer, err := k.offer(group); err != nil {
 			described.Text += ": " + err.Error()
 		} else if offer != nil {
-			approvers := k.registry.approvers(offer.motion)
+			approvers, own := k.registry.approvers(offer.motion), k.manager.LastIdentity().Keys
 			described.ID, described.Count, described.CanVoid = offer.id, offer.count, h.Cause != CauseVote
 			described.Approved, described.Missing = orEmpty(approvers), without(offer.voters(), approvers...)
-			described.HasApproved = overlaps(approvers, k.manager.LastIdentity().Keys)
+			described.HasApproved = overlaps(approvers, own)
+			// A vote binds only those that cast it, so this node is asked even if the group has only a former key of it.
+			if len(own) > 0 && !described.HasApproved && !overlaps(described.Missing, own) {
+				described.Missing = union(described.Missing, own[:1])
+			}
 		}
 		all = append(all, described)
 	}

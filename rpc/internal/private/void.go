@@ -2,6 +2,7 @@ package private
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ type voting struct {
 	open     map[string]*decided // by party
 	agreed   map[span][]string   // parties for which a span is void; they cannot withdraw
 	voided   []span              // for this node
+	voidedIn map[span]uint64     // the block in which each of those was decided
 	excluded []string            // parties that know the last secret, and were not asked
 }
 
@@ -29,6 +31,7 @@ type voting struct {
 func (g *openedGroup) countVote(d *decided) (counts bool) {
 	if g.open == nil {
 		g.numbers, g.open, g.agreed = map[string]uint64{}, map[string]*decided{}, map[span][]string{}
+		g.voidedIn = map[span]uint64{}
 	}
 	vote := d.content()
 	for _, party := range d.Signers {
@@ -61,7 +64,7 @@ func (g *openedGroup) endOneVote(block uint64) bool {
 			}
 		}
 		if g.agreed[voided] = approvers; overlaps(approvers, d.Own) {
-			g.voided = append(g.voided, voided)
+			g.voided, g.voidedIn[voided] = append(g.voided, voided), cmp.Or(g.voidedIn[voided], block)
 		}
 		// A party that was not asked could hold the group again and again, so its secret must become worthless.
 		if absent := d.Motion.flagged(flagAbsent); len(absent) > 0 {
@@ -125,6 +128,17 @@ func (r *registry) approvers(vote *motion) []string {
 		return g.approvers(&vote.Decision)
 	}
 	return nil
+}
+
+// isVoidedSince reports whether transactions from before a change were voided after their results had been handed over. The new
+// parties keep those results, so this node's own copy is no longer the group's state.
+func (r *registry) isVoidedSince(change decidedChange) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	g := r.groups[partiesHash(change.Motion.flagged(flagBefore))]
+	return g != nil && change.handover != nil && slices.ContainsFunc(g.voided, func(s span) bool {
+		return s.First < change.At+firstChangeStep && g.voidedIn[s] > change.handover.At.block()
+	})
 }
 
 // promise covers the votes that this node has sent, and that may not be on the chain yet.

@@ -333,6 +333,9 @@ class Life:
                 tried.add("return")
                 if "join in a new directory" in operator.attempt(self._invite(operator, " --returning")).err:
                     self.replace(name)
+            elif "(fetching blocks" in said and "catch up" not in tried:
+                tried.add("catch up")  # its time grows with the chain
+                operator.attempt("up")  # without --timeout, it waits for as long as the node makes progress
             elif keys := [key for key in re.findall(r"keys rotate --key (\w+)", said) if key not in tried]:
                 tried.add(keys[0])
                 if keys[0] == "tm":  # the backup lacks the key that opens the later payloads
@@ -342,7 +345,13 @@ class Life:
                 assert "--replace" in said and "replace" not in tried, f"{name}'s `up` names no way out: {said}"
                 tried.add("replace")
                 self.replace(name)
-        self._answer_votes()
+
+        def held_after_votes():
+            """`votes` offers to void a payload only after the other parties have had time to supply it."""
+            self._answer_votes()
+            return operator.ask("quorumkit_privateStatus").get("held") or []
+
+        checks.becomes(held_after_votes, [], f"the held groups of {name}")
 
     def _give_roles(self):
         """Lets every member send, as new members and observers start without roles."""
