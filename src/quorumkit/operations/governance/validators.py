@@ -12,6 +12,7 @@ from quorumkit.engines.base import Validator, ValidatorSet, Vote
 from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, RpcError, UsageError
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.consensus import consensus_of
+from quorumkit.model.health import KEYS_OUTDATED, problems_in
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.rules import ForkSupport
@@ -77,6 +78,8 @@ class ValidatorOverview:
     """This operator's nodes whose seat has another key than they sign with."""
     former: Mapping[str, str] = field(default_factory=dict)
     """Names of the members' nodes, by the addresses that they had before their present ones."""
+    refused: frozenset[str] = frozenset()
+    """This operator's nodes that the others refuse, as they run with keys that were replaced."""
 
     def name_of(self, address: str) -> str:
         """Returns the name to show for the member with this address, or the address if the member is unknown."""
@@ -361,7 +364,9 @@ def _overview_of(nodes: Nodes, sets: Mapping[str, ValidatorSet], statuses: Seque
     names = {address_of(nodes, member): member.name for member in members}
     aliases = {member.name: member.alias for member in members if member.alias}
     former = {address: member.name for member in members for address in old_addresses(nodes, member)}
-    return replace(overview_from(nodes.spec.consensus.kind, sets, statuses, names), aliases=aliases, former=former)
+    refused = frozenset(status.name for status, problem in problems_in(statuses) if problem.code == KEYS_OUTDATED)
+    overview = overview_from(nodes.spec.consensus.kind, sets, statuses, names)
+    return replace(overview, aliases=aliases, former=former, refused=refused)
 
 
 async def _with_signers(

@@ -371,10 +371,12 @@ class _Finder:
             notify(f"{result.node} has a new {begun.key} key; earlier backups have the old one, so make a new backup")
 
     async def _parties(self, stack: contextlib.AsyncExitStack) -> list[_Open]:
-        """Returns the decisions about private contracts."""
-        if not can_change_parties(self._nodes.spec):
+        """Returns the decisions about private contracts. A node with outdated keys has none: the other parties refuse
+        it, so it would void payloads that they have, and propose changes that they have made long ago."""
+        accepted = [name for name in self._nodes.own if name not in self._overview.refused]
+        if not accepted or not can_change_parties(self._nodes.spec):
             return []
-        parties = await stack.enter_async_context(self._nodes.connections())
+        parties = await stack.enter_async_context(self._nodes.connections(accepted))
         return [*await self._voids(parties), *await self._party_changes(parties)]
 
     async def _voids(self, parties: Connections) -> list[_Open]:

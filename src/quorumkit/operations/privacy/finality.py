@@ -10,7 +10,6 @@ from typing import Any
 
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.ethereum.rpc import expecting
-from quorumkit.model.health import KEYS_OUTDATED, problems_in
 from quorumkit.model.problems import HELD_SECONDS
 from quorumkit.operations.governance.voting import Motion, Tally, decide, short
 from quorumkit.operations.privacy.private import TIMEOUT, call_party, fund_voters, time_limit, wait_for_success
@@ -86,7 +85,6 @@ class VoidMotion(Motion):
 
 async def void_motions(clients: Connections) -> list[VoidMotion]:
     """Returns a motion for each group that has waited for a payload unusually long, or on which a party has voted.
-    A node whose keys are outdated gets none, as the other parties may have the payload, and refuse to give it.
 
     Raises:
         RpcError: no node answers.
@@ -94,15 +92,12 @@ async def void_motions(clients: Connections) -> list[VoidMotion]:
     found = await clients.each(lambda _, rpc: rpc.call(_STATUS))
     if found.errors and not found.answers:
         raise next(iter(found.errors.values()))
-    outdated = set()
-    if any(status.get("held") for status in found.answers.values()):
-        outdated = {node.name for node, each in problems_in(await clients.nodes.status()) if each.code == KEYS_OUTDATED}
     by_id: dict[str, dict[str, _Hold]] = {}
     motions = []
     with expecting(_STATUS):
         for name, status in found.answers.items():
             for hold in status.get("held") or ():
-                if hold["canVoid"] and name not in outdated:
+                if hold["canVoid"]:
                     by_id.setdefault(hold["id"], {})[name] = hold
         for holds in by_id.values():
             name, hold = min(holds.items(), key=lambda each: each[1]["since"])

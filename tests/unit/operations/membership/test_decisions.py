@@ -12,6 +12,8 @@ import pytest
 
 from quorumkit.cli import votes
 from quorumkit.errors import METHOD_NOT_FOUND, NotRunningError, RpcError
+from quorumkit.model.health import KEYS_OUTDATED
+from quorumkit.model.problems import Problem
 from quorumkit.operations.membership import identity_approval
 from support.fake_parties import FakeParties
 from support.operators import World, on_chain
@@ -260,3 +262,12 @@ def test_empty_seat_of_one_of_four_goes_when_a_fifth_is_added(create):
 
 def test_last_validator_cannot_be_expelled(create):
     assert "is the last validator" in create(validators=1).run(None, "members expel node1", code=1)
+
+
+def test_node_with_outdated_keys_is_offered_no_private_decision(create):
+    world = create(with_parties)
+    world.run("node1", "private add-party node3 --parties node1,node2", code=3)
+    assert world.decisions("node2")
+    world.platform.problems["node2"] = [Problem(KEYS_OUTDATED, "the other members refuse its keys", "replace them")]
+    assert world.decisions("node2") == {}
+    assert [each["waits_for"] for each in world.decisions(None).values()] == [["node3"]]
