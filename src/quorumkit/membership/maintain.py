@@ -19,7 +19,7 @@ from quorumkit.membership.confirming import confirm_members
 from quorumkit.membership.connect_back import ports_of, unwatched_ports_of
 from quorumkit.membership.http_api import RefusedError, UnreachableError
 from quorumkit.membership.local_node import LocalNode, report_errors
-from quorumkit.membership.membership import Membership, joined_peer_ordinals
+from quorumkit.membership.membership import UNKNOWN_ADDRESS, Membership, joined_peer_ordinals
 from quorumkit.membership.messages import WELCOMES_TERM, Document, PullAnswer, PullRequest, VerifiedDocument
 from quorumkit.membership.names import format_nodes
 from quorumkit.membership.peer_files import NodeFileUpdater
@@ -255,8 +255,10 @@ class MembershipUpdater:
             return None
         name = node_name(ordinal)
         try:
-            enode = str(self._file_updater.network(self.membership).node(ordinal).enode)
-            return await self._runner.admit(enode, self.membership.admissions.retired)
+            enode = self._file_updater.network(self.membership).node(ordinal).enode
+            if enode.endpoint.host == UNKNOWN_ADDRESS:  # raft would keep it for good; the node asks again
+                return None
+            return await self._runner.admit(str(enode), self.membership.admissions.retired)
         except QuorumkitError as error:
             self._local.log_throttled("admission", name, f"cannot add {name} to the member list: {error.message}")
             return None

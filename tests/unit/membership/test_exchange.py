@@ -17,7 +17,9 @@ import pytest
 
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError
 from quorumkit.membership import peer_files
+from quorumkit.membership.maintain import MembershipUpdater
 from quorumkit.membership.names import Names
+from quorumkit.membership.peer_files import NodeFileUpdater
 from quorumkit.membership.settings import TlsFiles
 from quorumkit.model.node_record import TmRecord
 from quorumkit.model.spec import NetworkSpec
@@ -569,6 +571,34 @@ async def test_new_raft_node_asks_until_the_leader_adds_it(
         assert clients[1].may_put_out == set()  # nobody was replaced
         assert late.record.role == "observer"
         await asyncio.gather(*(one.die() for one in (*participants, late)))
+
+    await timeout(scene())
+
+
+async def test_raft_leader_adds_no_node_before_it_has_its_address(tmp_path, free_ports, monkeypatch):
+    nodes, asked = ExchangeNodes(tmp_path, free_ports), asyncio.Event()
+    leader, late = (nodes.participant(ordinal, quorum_of(1, "raft")) for ordinal in (1, 2))
+    leader.client, late.client = Client(leads=True, admission="as a voter"), Client()
+    look_up, admit = NodeFileUpdater._addresses_of, MembershipUpdater.admit_peer
+
+    async def look_up_late(self, membership, ordinal):
+        if (self._settings.ordinal, ordinal) == (1, 2):
+            await asked.wait()
+        return await look_up(self, membership, ordinal)
+
+    async def note_request(self, ordinal):
+        asked.set()
+        return await admit(self, ordinal)
+
+    monkeypatch.setattr(NodeFileUpdater, "_addresses_of", look_up_late)
+    monkeypatch.setattr(MembershipUpdater, "admit_peer", note_request)
+
+    async def scene():
+        await started(leader)
+        await started(late)
+        await until(lambda: late.client.admission is not None)
+        await asyncio.gather(leader.die(), late.die())
+        assert leader.client.took_in == [str(late.record.node.enode)]
 
     await timeout(scene())
 
