@@ -12,7 +12,7 @@ import shutil
 import pytest
 
 from quorumkit.errors import RpcError
-from support import cells
+from support import cells, old_history
 from support.earlier import FACTS, only_copy, unpack
 from support.key_services import files_with, secrets_of
 from support.members import edit_spec, waiting_for
@@ -196,6 +196,19 @@ def test_backups_marker_accounts_and_the_grant(tmp_path):
         ledger.assert_writes_reach_only_the_parties()
         bank.on_node("rules set --gas-limit 998000000")  # in the contract that the grant has paid for
         insurer.assert_invariants()
+
+
+def test_final_groups_a_voided_payload_links_and_a_history(tmp_path):
+    with recorded("final", tmp_path) as ledger:
+        ledger.start()
+        ledger.assert_waiting_transactions_run()
+        ledger.rebuild_private_state()
+        ledger.assert_wallet_continues()
+        ledger.assert_writes_reach_only_the_parties()
+        old_history.assert_same_answers(ledger.nodes["bank"].over_http().url, old_history.recorded()["party"])
+        for member in ledger.networks:
+            assert member.on_node("private list --json").json["not_final"] == []
+        ledger.networks[1].assert_invariants()
 
 
 def test_founders_mark_prevents_a_second_ledger(tmp_path):

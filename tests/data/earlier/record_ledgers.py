@@ -24,11 +24,11 @@ FOLDER = Path(__file__).resolve().parent
 sys.path.insert(0, str(FOLDER.parent.parent))
 
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign  # noqa: E402
-from support import cells  # noqa: E402
+from support import cells, old_history  # noqa: E402
 from support.commands import COMMAND  # noqa: E402
 from support.members import edit_spec, waiting_for  # noqa: E402
 from support.networks import RunningNetwork, destroy, eventually  # noqa: E402
-from support.recorded_ledgers import KEY_SERVICE, Node  # noqa: E402
+from support.recorded_ledgers import KEY_SERVICE, Node, start_together  # noqa: E402
 from support.releases import release_environment  # noqa: E402
 
 _LEFT_OUT = {".state", "LOCK", "LOG", "directory.lock", ".signed.lock"}
@@ -246,7 +246,44 @@ def backups(ledger):
     eventually(lambda: ledger.nodes["insurer"].status["last_backup"], "the first backup", pause=1)
 
 
-LEDGERS = {groups: "3c8a85f35", members: "8bfc55ee0", recovered: "8bfc55ee0", backups: "85bb729df"}
+def final(ledger):
+    bank, old = ledger.directory("bank"), old_history.RECORDED
+    keys = ("--alloc", old / "public.state", "--tm-key", old / "tm.key")
+    bank.up("-n", "1", "--private", "--member", "bank", "--host", "127.254.3.1", "--link-port", "8447", *keys)
+    bank.on_node("history add", old_history.PUBLIC, old_history.PRIVATE)
+    ledger.nodes["bank"] = Node(bank, 1)
+    insurer, carrier = ledger.join("insurer", "127.254.3.2"), ledger.join("carrier", "127.254.3.3")
+    ledger.use_wallet(AccountKey.fresh(), "bank", "insurer")
+    ledger.create("pair", "carrier", "insurer")
+    ledger.create("grown", "bank", "carrier")
+    bank.on_node("private add-party insurer --parties bank,carrier", code=3)
+    for member, code in ((carrier, 3), (insurer, 0)):
+        member.on_node("votes approve", waiting_for(member, "parties-"), code=code)
+    ledger.contracts["grown"]["parties"].append("insurer")
+
+    # The insurer loses the only copy of a payload, as its disk goes back in time.
+    edit_spec(insurer, "transaction_manager", copies=1)
+    carrier.down()
+    insurer.down()
+    disk = shutil.copytree(insurer.node(2), ledger.folder / "disk", ignore=shutil.ignore_patterns("*.ipc", "*.sock"))
+    insurer.up()
+    ledger.nodes["insurer"].receipt(lost := ledger.send("pair", "write", 6))
+    insurer.down()
+    shutil.rmtree(insurer.node(2))
+    disk.rename(insurer.node(2))
+    start_together(insurer, carrier)
+    for member, code in ((carrier, 3), (insurer, 0)):
+        member.on_node("votes approve", waiting_for(member, "void-"), code=code)
+    for name in ("pair", "grown"):
+        ledger.call(name, "write", 7)
+    for name in ("insurer", "carrier"):
+        ledger.note(name, "eth_getTransactionReceipt", lost, fields=_RECEIPT)
+    ledger.note_state()
+    bank.down()
+    ledger.leave_waiting("insurer", "carrier")
+
+
+LEDGERS = {groups: "3c8a85f35", members: "8bfc55ee0", recovered: "8bfc55ee0", backups: "85bb729df", final: "83a0cb11"}
 
 
 def main():
