@@ -54,7 +54,7 @@ def _remove_projects(names: Iterable[str]) -> None:
 
 @pytest.fixture(scope="session")
 def new_project(image: Built, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Project]]:
-    """Returns a factory for empty projects, which are removed after the file's tests."""
+    """Returns a factory for empty projects, which are removed once their tests have ended."""
 
     def make(name: str) -> Project:
         project = Project(tmp_path_factory.mktemp("compose") / name, f"qk{os.getpid()}-{name}")
@@ -70,6 +70,14 @@ def _stop_idle_projects() -> Iterator[None]:
     """Stops idle projects, whose blocks would take processor time from later tests."""
     yield
     _remove_projects([name for name in _made if name not in _SHARED])
+
+
+@pytest.fixture(autouse=True)
+def _stop_own_projects() -> Iterator[None]:
+    """Likewise for the projects of one test. Fixtures that tests share have made theirs before this one runs."""
+    shared = {*_made, *_SHARED}
+    yield
+    _remove_projects([name for name in _made if name not in shared])
 
 
 @pytest.fixture(scope="session")

@@ -153,6 +153,18 @@ class Organisations:
     def until_running(self, name: str) -> None:
         self.wait_for(name, '"state": "running"', "status", "--json")
 
+    def upgrade(self, *names: str) -> None:
+        """Restarts nodes with this release, one by one."""
+        for name in names:
+            self.stop(name)
+            self.start(name, earlier=False)
+            self.until_running(name)
+
+    def until_all_validators_are_seen(self, *names: str) -> None:
+        """A node looks at its connections every five seconds, and counts a returned validator as absent until then."""
+        for name in names:
+            self.wait_for(name, r'"absent_validators": \[\]', "status", "--json")
+
 
 @pytest.fixture
 def earlier_network(bft: Binary, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Organisations]:
@@ -198,10 +210,8 @@ def test_middle_of_the_story_with_nodes_of_an_earlier_release(earlier_network: O
     assert (joined.code, joined.json["nodes"][0]["peers"]) == (0, 4), joined.out
     assert [log for log in tmp_path.glob("*/log") if "refused [" in log.read_text()] == []
 
-    for name in ("bank", "customs"):  # the port has stopped looking after its node
-        network.stop(name)
-        network.start(name, earlier=False)
-        network.until_running(name)
+    network.upgrade("bank", "customs")  # the port has stopped looking after its node
+    network.until_all_validators_are_seen("bank", "customs", "insurer")
 
     for name in ("bank", "customs", "insurer", "bank"):
         network.run(name, "members", "expel", "node3")
@@ -215,10 +225,8 @@ def test_middle_of_the_story_with_nodes_of_an_earlier_release(earlier_network: O
 @pytest.mark.parametrize("earlier_network", ["genesis: {node_balance: 0}\n"], indirect=True, ids=["no-ether"])
 def test_members_without_ether_expel_one_that_keeps_an_earlier_release(earlier_network: Organisations) -> None:
     network, others = earlier_network, ("insurer", "port", "customs")
-    for name in others:
-        network.stop(name)
-        network.start(name, earlier=False)
-        network.until_running(name)
+    network.upgrade(*others)
+    network.until_all_validators_are_seen(*others)
 
     refused = quorumkit("rules", "set", "--gas-limit", "800000000", "-d", network.folder / "insurer/node")
     assert (refused.code, "node1: the release lacks the grant" in refused.err) == (1, True), refused.err

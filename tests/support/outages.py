@@ -72,8 +72,10 @@ async def _write_until(url, requests, disturbance):
             return Write(number, receipt, time.monotonic() - began)
 
         disturbing, tasks = asyncio.create_task(asyncio.to_thread(disturbance)), []
+        due = time.monotonic()
         while not disturbing.done():
             tasks += [asyncio.create_task(write(each, len(tasks) + 1)) for each in requests]
-            await asyncio.sleep(1 / RATE)
+            due += 1 / RATE  # a fixed pause would lower the rate on a busy machine
+            await asyncio.sleep(due - time.monotonic())
         await disturbing
         return await asyncio.gather(*tasks)

@@ -85,6 +85,7 @@ def effect_of(spec: NetworkSpec) -> Any:
     )
 
 
+@pytest.mark.costly
 def test_each_field_takes_effect_or_is_refused_on_each_engine() -> None:
     effective: set[str] = set()
     ignored: list[str] = []
