@@ -51,15 +51,20 @@ func NewScene(t *testing.T, state string) Scene {
 	marker := n.set(a, 0, s.Contract, 0, 42, "B")
 	n.public(0, &s.Public, append(word(1), append(word(3), 0)...))
 	block := n.commit(a)
+	stopA := func() {
+		c.stops["A"]()
+		// Its last request may still be under way, and would overrule the digests that B is given below.
+		n.edit("A", func(m *fakeManager) { m.isCutOff = true })
+	}
 	switch reason {
 	case ReasonIncomplete, ReasonHeld, ReasonSyncing:
-		c.stops["A"]()
+		stopA()
 		c.stops["B"]()
 		n.edit("B", func(m *fakeManager) { clear(m.digests) }) // a backup lacks them too
 		n.setComparison("B", "A", map[bool]string{true: tm.Comparing, false: tm.ComparisonFailed}[reason == ReasonSyncing])
 		c.restore("B")
 	case ReasonStopped:
-		c.stops["A"]()
+		stopA()
 		n.edit("B", func(m *fakeManager) {
 			m.digests = append(m.digests, tm.Digest{Contract: s.Contract, Block: block, Party: "A"})
 		})

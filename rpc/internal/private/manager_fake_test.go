@@ -45,6 +45,7 @@ type fakeManager struct {
 	name        string
 	messages    []tm.Message
 	fetches     bool // missing payloads from the parties that do not withhold them
+	isCutOff    bool // its digests reach nobody
 }
 
 func (n *network) manager(party string) *fakeManager {
@@ -58,12 +59,13 @@ func (n *network) manager(party string) *fakeManager {
 		routes.HandleFunc(path, func(to http.ResponseWriter, request *http.Request) {
 			n.Lock()
 			found, err := answer(request)
+			body, _ := json.Marshal(found) // under the lock, as a test may edit the lists in it
 			n.Unlock()
 			if err != nil {
 				http.Error(to, err.Error(), http.StatusInternalServerError)
 				return
 			}
-			json.NewEncoder(to).Encode(found)
+			to.Write(body)
 		})
 	}
 	route("/parties", m.parties)
@@ -225,7 +227,7 @@ func (m *fakeManager) postDigests(request *http.Request) (any, error) {
 	m.sent = append(m.sent, all...)
 	for _, each := range all {
 		for _, party := range each.Parties {
-			if other := m.network.managers[party]; other != m {
+			if other := m.network.managers[party]; other != m && !m.isCutOff {
 				other.digests = append(other.digests, tm.Digest{Contract: each.Contract, Block: each.Block, Digest: each.Digest, Party: m.party})
 			}
 		}
