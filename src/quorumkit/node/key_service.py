@@ -25,6 +25,7 @@ from quorumkit.node.node import Node
 from quorumkit.node.sealing import SERVICE_FAILS, TOKEN_EXPIRES, WAITING, manage_keys
 from quorumkit.util.credentials import Credentials, updated
 from quorumkit.util.key_services import Lease, Vault, key_service, unattended
+from quorumkit.util.tasks import wait_for_event
 
 _PAUSE, _PAUSE_AFTER_FAILURE = 60.0, 10.0
 """Seconds between two checks."""
@@ -90,8 +91,7 @@ class KeyServiceWatch:
 
     async def _watch(self, node: Node) -> None:
         while True:
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._wake[node].wait(), self._outlooks[node].pause)
+            await wait_for_event(self._wake[node], self._outlooks[node].pause)
             self._wake[node].clear()
             await self._check(node)
 

@@ -113,7 +113,7 @@ class Backoff:
         self.pause = self._first
 
 
-async def wait_for_event(event: asyncio.Event, seconds: float) -> bool:
+async def wait_for_event(event: asyncio.Event, seconds: float | None) -> bool:
     """Waits for an event for at most `seconds`. Returns whether the event was set. (`asyncio.wait_for` of Python 3.11
     loses a cancellation that arrives together with the event.)"""
     try:

@@ -33,6 +33,7 @@ from quorumkit.engines.bft.bridge.engine_api import geth_rpc
 from quorumkit.engines.bft.cometbft import comet_session
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc, expecting
+from quorumkit.util.tasks import run_until_first_exit
 
 BUSY_BLOCK: Final = 100
 """Number of transactions from which a block may have been full for its proposer."""
@@ -131,11 +132,12 @@ class Relay:
         """Forwards transactions between the server and CometBFT's mempool, until it is cancelled."""
         while True:
             try:
-                async with await geth_rpc(self._server) as server, asyncio.TaskGroup() as tasks:
-                    tasks.create_task(self._forward(server))
-                    tasks.create_task(self._forward_replacements(server))
-                    tasks.create_task(self._pass_on(server))
-            except* RpcError:
+                async with await geth_rpc(self._server) as server:
+                    # Before Python 3.13, a TaskGroup loses a cancellation that arrives together with an error.
+                    await run_until_first_exit(
+                        self._forward(server), self._forward_replacements(server), self._pass_on(server)
+                    )
+            except RpcError:
                 # the server, geth or CometBFT is starting or stopping, which the node program reports
                 await asyncio.sleep(self._settings.retry_delay)
 
@@ -276,8 +278,7 @@ async def first_transaction(ipc: Path, pending: Callable[[], Awaitable[int]]) ->
                 following = asyncio.ensure_future(anext(transactions))
         finally:
             following.cancel()
-            with contextlib.suppress(asyncio.CancelledError, RpcError, StopAsyncIteration):
-                await following
+            await asyncio.gather(following, return_exceptions=True)  # this lets the caller's own cancellation through
 
 
 class Mempool:

@@ -17,6 +17,7 @@ from quorumkit.engines.bft.bridge.mempool import (
     MAX_PACK_SIZE,
     Relay,
     RelaySettings,
+    first_transaction,
     pack_transactions,
     request_after,
     unpack_transactions,
@@ -185,3 +186,34 @@ async def test_replacement_is_relayed_without_a_block(tmp_path: Path) -> None:
         node.notices.append("0x07")
         await until(lambda: node.packs)
     assert unpack_transactions(node.packs[0], maximum=ALL) == [b"\7"]
+
+
+async def assert_ends_when_cancelled(task: asyncio.Task, *, after_turns: int) -> None:
+    for _ in range(after_turns):
+        await asyncio.sleep(0)
+    if task.cancel():
+        await until(task.done)
+        assert task.cancelled()
+
+
+@pytest.mark.parametrize("turns", range(12))
+async def test_relay_can_be_cancelled_just_as_the_server_ends(tmp_path: Path, turns: int) -> None:
+    """A node stops both at once if geth dies. A relay that stays delays the restart, and runs beside the next one."""
+    node = Node(tmp_path)
+    async with background_tasks(node.relay.run()) as (task,):
+        async with node.server():
+            node.relay.decided(1, released=99.0)
+            await until(lambda: node.queries)
+        await assert_ends_when_cancelled(task, after_turns=turns)
+
+
+@pytest.mark.parametrize("turns", range(6))
+async def test_wait_can_be_cancelled_just_as_a_transaction_arrives(tmp_path: Path, turns: int) -> None:
+    subscriptions, arrived = [], asyncio.Event()
+    async with (
+        json_rpc_socket(tmp_path / "geth.ipc", eth_subscribe=lambda kind: subscriptions.append(kind) or "0x1"),
+        background_tasks(first_transaction(tmp_path / "geth.ipc", arrived.wait)) as (task,),
+    ):
+        await until(lambda: subscriptions)
+        arrived.set()
+        await assert_ends_when_cancelled(task, after_turns=turns)
