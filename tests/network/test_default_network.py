@@ -185,16 +185,23 @@ def test_prometheus_scrapes_the_nodes_and_no_alert_fires(observed: RunningNetwor
         process.wait(30)
 
 
-def test_killed_node_answers_only_from_its_last_block_on(observed: RunningNetwork) -> None:
+@pytest.mark.parametrize("is_killed_again", [False, True], ids=["once", "again during its replay"])
+def test_killed_node_answers_only_from_its_last_block_on(observed: RunningNetwork, is_killed_again: bool) -> None:
     """The last test here: it starts the observer again."""
     before, height = observed.status()["node5"], int(observed.ask_http(5, "eth_blockNumber"), 16)
     psutil.Process(before["pid"]).kill()
 
-    def answer() -> int | None:
+    def answer(ask: Callable[[int, str], str] = observed.ask_http) -> str | None:
         with contextlib.suppress(RpcError):
-            return int(observed.ask_http(5, "eth_blockNumber"), 16)
+            return ask(5, "eth_blockNumber")
         return None
 
     eventually(lambda: answer() is None, "its end", pause=0)
-    assert eventually(answer, "its first answer") >= height
+    if is_killed_again:
+        eventually(lambda: answer(observed.ask), "an answer on its socket, which opens before the replay")
+        geth = psutil.Process(observed.reported()["node5"]["pid"])
+        eventually(lambda: int(answer(observed.ask) or "0x0", 16), "a replayed block", pause=0)
+        geth.kill()
+        eventually(lambda: answer(observed.ask) is None, "its second end", pause=0)
+    assert int(eventually(answer, "its first answer", pause=0.01), 16) >= height
     eventually(lambda: observed.status()["node5"]["state"] == "running", "the observer is back")

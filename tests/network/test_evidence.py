@@ -28,7 +28,8 @@ evidence.FAILURES = HERE / "failures"
 
 @pytest.fixture
 def member(tmp_path):
-    with brought_up(tmp_path / "bank", "-n", "1", "--member", "bank", "--host", "127.0.0.1") as network:
+    # On 127.0.0.1, a member could take the port of another test's node while that node restarts.
+    with brought_up(tmp_path / "bank", "-n", "1", "--member", "bank", "--host", "127.0.0.61") as network:
         keys = [*network.keys().values(), *(file.read_bytes() for file in network.path.rglob("join-secret"))]
         (HERE / "keys.json").write_text(json.dumps([key.decode().strip() for key in keys]))
         yield network

@@ -69,10 +69,15 @@ class CommittedFile:
         """Records a committed block. Does not sync the disk, as that would take longer than everything else. After a
         power failure, the file may be older than CometBFT's database, and CometBFT then replays a few more blocks.
 
+        A replayed block is not recorded: after a restart during the replay, the node would take it for its last one,
+        and answer from that old state. Only a new store, which has a new `base`, can begin at a lower height.
+
         Raises:
             QuorumkitError: the file cannot be written.
         """
         if base is None:
+            if self.last and height < self.last.height:
+                return
             base = self.last.base if self.last else 1
         self._write(Committed(height, block_hash, base))
 

@@ -44,6 +44,15 @@ def test_commit_record_is_written_atomically(tmp_path: Path) -> None:
     assert repeated.last == Committed(8, "0x" + "34" * 32, base=5)
 
 
+def test_replayed_blocks_do_not_lower_the_commit_record(tmp_path: Path) -> None:
+    path = tmp_path / "committed.json"
+    CommittedFile(path).commit(21, "0x" + "21" * 32)
+    CommittedFile(path).commit(7, "0x" + "07" * 32)
+    assert CommittedFile(path).last == Committed(21, "0x" + "21" * 32)
+    CommittedFile(path).commit(0, "0x" + "00" * 32, base=1)
+    assert CommittedFile(path).last.height == 0, "a new store begins anew"
+
+
 def test_store_is_empty_until_the_first_commit(tmp_path: Path) -> None:
     path, store = tmp_path / "committed.json", tmp_path / "blockstore.db"
     assert CommittedFile(path).is_empty

@@ -522,7 +522,7 @@ def test_out_of_reach_detection() -> None:
 def test_node_behind_pruned_history_uses_state_sync(tmp_path: Path) -> None:
     directory = node(tmp_path)
     with_blocks(directory)
-    CommittedFile(directory / COMMITTED_FILE).commit(3, "0x" + "12" * 32)
+    CommittedFile(directory / COMMITTED_FILE).commit(3, "0x" + "12" * 32, base=1)
     stores = directory / "cometbft/data"
     (stores / "state.db").mkdir()
     (stores / "priv_validator_state.json").write_text("{}")
@@ -549,7 +549,7 @@ def test_running_node_notices_that_it_fell_behind(tmp_path: Path, monkeypatch: p
     directory = node(tmp_path)
     with_blocks(directory)
     remembered = CommittedFile(directory / COMMITTED_FILE)
-    remembered.commit(3, "0x" + "12" * 32)
+    remembered.commit(3, "0x" + "12" * 32, base=1)
     members = Members({"http://a.example:7001": (34, 4)})
     record: Any = Record()
 
