@@ -180,6 +180,8 @@ def test_party_recovers_missed_and_lost_private_data(network: RunningNetwork) ->
     def has_all() -> bool:
         with contextlib.suppress(RpcError):  # it is still starting
             status = network.ask(4, "quorumkit_privateStatus")
+            if status["reason"]:  # its state is whole before it has fetched the lost payloads, but it refuses reads
+                return False
             return (status["contracts"], status["stopped"]) == (contracts, []) and status["block"] >= int(block, 16)
         return False
 
