@@ -17,11 +17,14 @@ import os
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from quorumkit.errors import CorruptFileError
-from quorumkit.model.seal import SEAL_NAME, Seal, data_key, is_open, read_seal
 from quorumkit.util.files import SECRET_MODE, to_json, write_atomic
+
+# The seal is imported where it is used, as it needs pydantic, which would add a third to a transaction manager's start.
+if TYPE_CHECKING:
+    from quorumkit.model.seal import Seal
 
 INHERITED = "QUORUMKIT_KEY_FILES"
 """Variable of a node program's child: a JSON object with the path of each key's memory file, by the key's own path."""
@@ -102,6 +105,8 @@ def read_key(path: Path) -> bytes:
     from nacl.exceptions import CryptoError
     from nacl.secret import Aead
 
+    from quorumkit.model.seal import data_key
+
     key = data_key(_seal_of(path, envelope))
     try:
         return Aead(key).decrypt(base64.b64decode(envelope["crypto"]), str(envelope["public"]).encode())
@@ -111,6 +116,8 @@ def read_key(path: Path) -> bytes:
 
 def check_sealed_key(path: Path) -> None:
     """Checks a sealed key as far as that needs no key service. Raises OSError or CorruptFileError."""
+    from quorumkit.model.seal import is_open
+
     content = _stored(path)
     if (envelope := _envelope(content)) is None:
         if _MARK.encode() in content:
@@ -120,6 +127,8 @@ def check_sealed_key(path: Path) -> None:
 
 
 def _seal_of(path: Path, envelope: dict[str, Any]) -> Seal:
+    from quorumkit.model.seal import SEAL_NAME
+
     seal = _seal_above(path)
     if seal is None or seal.id != envelope[_MARK]:
         hint = f"restore the {SEAL_NAME} that belongs to it from a backup"
@@ -179,6 +188,8 @@ def is_sealed(path: Path) -> bool:
 def _sealed(content: bytes, kind: KeyKind, seal: Seal) -> bytes:
     from nacl.secret import Aead
 
+    from quorumkit.model.seal import data_key
+
     public = ""
     with contextlib.suppress(ValueError, LookupError, TypeError):  # whoever uses the key reports its damage
         public = kind.public_half(content)
@@ -198,4 +209,6 @@ def _envelope(content: bytes) -> dict[str, Any] | None:
 
 
 def _seal_above(path: Path) -> Seal | None:
+    from quorumkit.model.seal import read_seal
+
     return next(filter(None, map(read_seal, path.absolute().parents[:_MAX_DEPTH])), None)

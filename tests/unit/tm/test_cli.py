@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 from click.testing import CliRunner
 
@@ -78,3 +81,10 @@ def test_module_prints_error_and_hint_and_exits_with_its_code(tmp_path, capsys):
         == f"Error: {tmp_path}/tm.conf: prot: there is no such field\nHint: did you mean port?\n"
     )
     assert __main__.main([]) == 2
+
+
+def test_start_does_not_import_pydantic():
+    """Imports are most of the time that a transaction manager needs to start."""
+    script = "import sys, quorumkit.tm.__main__; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
+    assert "quorumkit.tm.server" in loaded and "pydantic" not in loaded
