@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import Callable, Iterable, Iterator
+from itertools import dropwhile
 from pathlib import Path
 
 import pytest
@@ -39,8 +40,8 @@ def image(engine: None) -> Built:
     return Built(answer["tag"], answer["size"], answer["base"])
 
 
-_SHARED = ("bank", "still")
-"""Projects that several test files share."""
+_SHARED = {"bank": "started_bank", "still": "generated"}
+"""Projects that several test files share, with their fixtures."""
 
 _made: dict[str, list[Project]] = {}
 """All projects, by name."""
@@ -66,10 +67,13 @@ def new_project(image: Built, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _stop_idle_projects() -> Iterator[None]:
+def _stop_idle_projects(request: pytest.FixtureRequest) -> Iterator[None]:
     """Stops idle projects, whose blocks would take processor time from later tests."""
     yield
-    _remove_projects([name for name in _made if name not in _SHARED])
+    tests = [each for each in request.session.items if each.path.parent == request.path.parent]
+    later = dropwhile(lambda each: each.path != request.path, tests)
+    needed = {name for each in dropwhile(lambda each: each.path == request.path, later) for name in each.fixturenames}
+    _remove_projects([name for name in _made if _SHARED.get(name) not in needed])
 
 
 @pytest.fixture(autouse=True)

@@ -16,6 +16,7 @@ from quorumkit.model.engine import all_engine_profiles
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.model.spec_sections import AccountSpec
 from support.cluster import CHART, command, template
+from support.rendered_chart import resources
 
 GOLDEN = Path(__file__).parent / "golden"
 VALUES = sorted((CHART / "ci").glob("*-values.yaml"))
@@ -30,8 +31,7 @@ def rendered(*arguments: str | Path) -> str:
 
 def documents(*arguments: str | Path) -> dict[tuple[str, str], Any]:
     """Returns the rendered documents by kind and name."""
-    found = YAML(typ="safe", pure=True).load_all(rendered(*arguments))
-    return {(each["kind"], each["metadata"]["name"]): each for each in found if each}
+    return resources(rendered(*arguments))
 
 
 def refused(*settings: str) -> str:

@@ -168,6 +168,7 @@ class RealGeth:
                     "1s",
                     "--txpool.pricelimit",
                     "1",
+                    "--crypto.kzg.lazy",  # as in a node: the setup for blobs takes three seconds
                     "--blobpool.datacap",
                     "1",
                     "--txpool.globalslots",
@@ -186,7 +187,7 @@ class RealGeth:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env=os.environ | {"GOMAXPROCS": "2"},
+                env={"GOMAXPROCS": "2"} | os.environ,
             )
 
     @property

@@ -158,7 +158,7 @@ class BftNode:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env=os.environ | {"GOMAXPROCS": "2"},
+                env={"GOMAXPROCS": "2"} | os.environ,
             )
 
     def kill_cometbft(self, how: signal.Signals = signal.SIGKILL) -> None:

@@ -17,12 +17,13 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from multiprocessing import forkserver
 from multiprocessing.connection import wait
 from pathlib import Path
 
-import quorumkit
 from support import evidence
 from support.commands import COMMAND
+from support.paths import ROOT
 
 _READ_AT_START = ("PYTHON", "SSL_", "LANG", "LC_", "TZ")
 """Prefixes of the environment variables that an interpreter or a library reads only once."""
@@ -40,11 +41,18 @@ _USUAL = _read_at_start(os.environ)
 
 @functools.cache
 def _context():
-    package = Path(quorumkit.__file__).parent
-    paths = (path.relative_to(package.parent).with_suffix("") for path in sorted(package.rglob("[!_]*.py")))
-    modules = [".".join(path.parts) for path in paths if "pytest" not in path.name]
     context = multiprocessing.get_context("forkserver")
-    context.set_forkserver_preload([*modules, "ruamel.yaml"])
+    context.set_forkserver_preload([__name__, "support.preloaded", "ruamel.yaml"])
+    # Python 3.11 does not pass `sys.path` to the server, and ignores the modules that it cannot find.
+    before = os.environ.get("PYTHONPATH")
+    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [before, str(ROOT / "tests")]))
+    try:
+        forkserver.ensure_running()
+    finally:
+        if before is None:
+            del os.environ["PYTHONPATH"]
+        else:
+            os.environ["PYTHONPATH"] = before
     return context
 
 
@@ -57,8 +65,8 @@ def run_command(arguments, *, env=None, input=None, cwd=None, timeout):
         return subprocess.run([*COMMAND, *words], capture_output=True, text=True, check=False, **options)
     (its_input, stdin), (stdout, its_output), (stderr, its_errors) = (multiprocessing.Pipe(False) for _ in range(3))
     its_ends = (its_input, its_output, its_errors)
-    process = _context().Process(target=_run, args=(words, environment, Path(cwd or ".").absolute(), its_ends))
     with _lock:
+        process = _context().Process(target=_run, args=(words, environment, Path(cwd or ".").absolute(), its_ends))
         process.start()
     for end in its_ends:
         end.close()

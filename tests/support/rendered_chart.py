@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import copy
+import functools
 import json
+import re
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -36,9 +39,19 @@ def rendered(values: dict[str, Any] | None = None, chart: Path = CHART, *more: s
     return by_name(done.stdout)
 
 
+@functools.cache
+def _parse(document: str) -> Any:
+    return YAML(typ="safe", pure=True).load(document)
+
+
+def resources(text: str) -> dict[tuple[str, str], Any]:
+    """Returns the documents by kind and name. Parsing takes as long as Helm, and most are the same in each render."""
+    found = (copy.deepcopy(_parse(document)) for document in re.split(r"(?m)^---\n", text))
+    return {(each["kind"], each["metadata"]["name"]): each for each in found if each}
+
+
 def by_name(text: str) -> dict[tuple[str, str], Any]:
-    found = YAML(typ="safe", pure=True).load_all(text)
-    result = {(each["kind"], each["metadata"]["name"]): each for each in found if each}
+    result = resources(text)
     for secret in ("mynet-join", "mynet-operator"):
         result.get(("Secret", secret), {}).pop("data", None)  # another each time
     return result

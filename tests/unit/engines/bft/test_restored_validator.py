@@ -184,9 +184,9 @@ def lose_chain(directory: Path, *, height: int, base: int = 1) -> Path:
     return store
 
 
-async def find(directory: Path, record: NodeRecord, able: set[int]) -> str:
+async def find(directory: Path, record: NodeRecord, able: set[int], timeout: float = 5.0) -> str:
     messages: list[str] = []
-    await find_blocks(directory, record, lambda level, text: messages.append(text), members(able), timeout=0.1)
+    await find_blocks(directory, record, lambda level, text: messages.append(text), members(able), timeout=timeout)
     return " ".join(messages)
 
 
@@ -215,7 +215,7 @@ async def test_store_without_the_first_blocks_is_kept_until_another_node_shows_t
     for height, able in ((9, set[int]()), (11, {21002, 21003})):  # no peer answers, or none has reached that height
         store = lose_chain(tmp_path, height=height, base=5)
         with pytest.raises(NodeError, match="only the blocks from height 5 on, and no other node"):
-            await find(tmp_path, record, able)
+            await find(tmp_path, record, able, timeout=0.1)
         assert store.exists()
         assert (tmp_path / CHAIN_LOST).exists()
     lose_chain(tmp_path, height=10, base=5)
@@ -226,7 +226,7 @@ async def test_store_without_the_first_blocks_is_kept_until_another_node_shows_t
 async def test_nodes_that_lost_all_blocks_start_no_new_chain(tmp_path: Path, record: NodeRecord) -> None:
     lose_chain(tmp_path, height=9).rmdir()
     with pytest.raises(NodeError, match="CometBFT has no blocks, and no other node"):
-        await find(tmp_path, record, set())
+        await find(tmp_path, record, set(), timeout=0.1)
     assert (tmp_path / CHAIN_LOST).exists()
     await find(tmp_path, record, {21004})
     assert not (tmp_path / CHAIN_LOST).exists()
