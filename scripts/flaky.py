@@ -1,6 +1,6 @@
 """Decides whether CI accepts tests and benchmarks that passed only at their second try.
 
-.venv/bin/python scripts/flaky.py build/ci/network.log   # judges the failures in the log of a first try
+.venv/bin/python scripts/flaky.py build/ci/networks.log  # judges the failures in the log of a first try
 .venv/bin/python scripts/flaky.py                        # prints the list in .ci/flaky.txt
 """
 

@@ -8,6 +8,7 @@ import signal
 
 import pytest
 from hypothesis import settings
+from xdist.scheduler import LoadFileScheduling
 
 from support import evidence
 
@@ -24,6 +25,17 @@ if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
 def pytest_xdist_auto_num_workers() -> int:
     """Returns two workers for each processor, as most tests wait for half of their time."""
     return 2 * (os.cpu_count() or 1)
+
+
+class _ContainersInOneWorker(LoadFileScheduling):
+    def _split_scope(self, nodeid):
+        return "containers" if nodeid.startswith("tests/compose/") else super()._split_scope(nodeid)
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config, log):
+    """With `--dist loadfile`, the tests of containers count as one file, because they share images."""
+    return _ContainersInOneWorker(config, log) if config.getoption("dist") == "loadfile" else None
 
 
 @pytest.hookimpl(wrapper=True)
