@@ -8,9 +8,8 @@ import signal
 
 import pytest
 from hypothesis import settings
-from xdist.scheduler import LoadFileScheduling
 
-from support import evidence
+from support import evidence, leftovers
 
 # No deadline: the time of an example depends more on the machine's load than on the code.
 settings.register_profile("quorumkit", deadline=None, derandomize=True)
@@ -27,15 +26,16 @@ def pytest_xdist_auto_num_workers() -> int:
     return 2 * (os.cpu_count() or 1)
 
 
-class _ContainersInOneWorker(LoadFileScheduling):
-    def _split_scope(self, nodeid):
-        return "containers" if nodeid.startswith("tests/compose/") else super()._split_scope(nodeid)
+_WATCHER = pytest.StashKey[leftovers.Watcher]()
 
 
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config, log):
-    """With `--dist loadfile`, the tests of containers count as one file, because they share images."""
-    return _ContainersInOneWorker(config, log) if config.getoption("dist") == "loadfile" else None
+@pytest.hookimpl(wrapper=True)
+def pytest_runtestloop(session: pytest.Session):
+    """Starts the watcher that removes this run's nodes. Under xdist each worker has one, as it may die alone."""
+    if not session.config.option.collectonly:
+        session.config.stash[_WATCHER] = watcher = leftovers.Watcher()
+        session.config.add_cleanup(watcher.finish)
+    return (yield)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -55,6 +55,10 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     # The fixture `tmp_path_factory` would be too late for a module's fixture that fails.
     temporary = item.config._tmp_path_factory.getbasetemp()
     evidence.current = evidence.Evidence(item.nodeid, temporary) if has_nodes else None
+    if item.get_closest_marker("compose"):
+        item.config.stash[_WATCHER].expect_containers(temporary)
+    if item.get_closest_marker("cluster"):
+        item.config.stash[_WATCHER].expect_pods()
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -7,6 +7,7 @@ from quorumkit.model.spec_writing import write_fields
 from support.compose_projects import quorumkit
 
 
+@pytest.mark.compose
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_upgrade_builds_an_image_with_the_chosen_versions(new_project):

@@ -5,7 +5,7 @@ import pytest
 from support.networks import quorumkit
 from support.old_history import PRIVATE, PUBLIC, RECORDED, assert_same_answers, recorded
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.compose, pytest.mark.slow]
 
 
 @pytest.mark.parametrize("options", [(), ("--exchange",)], ids=["directories", "volumes"])

@@ -20,6 +20,7 @@ import pytest
 
 from support.cluster import IMAGE, LOADER, NEXT_TAG, TAG, Release, command
 from support.commands import COMMAND
+from support.leftovers import PREFIX
 from support.member_releases import Member
 from support.required import unavailable
 
@@ -96,7 +97,7 @@ def new_namespace(cluster: None) -> Iterator[Callable[[], str]]:
     made: list[str] = []
 
     def make() -> str:
-        name = f"quorumkit-test-{uuid.uuid4().hex[:8]}"
+        name = f"{PREFIX}{uuid.uuid4().hex[:8]}"
         made.append(name)
         command("kubectl", "create", "namespace", name)
         command(

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from support.commands import COMMAND
+from support.leftovers import PREFIX, output_lines, own_containers
 from support.paths import ROOT
 
 FAILURES = ROOT / "build/ci/failures"
@@ -103,14 +104,11 @@ class Evidence:
 
     def _of_containers(self) -> dict[str, list[str]]:
         """Returns the commands that print the log and the state of each of this process's containers."""
-        columns = '{{.Names}} {{.Label "com.docker.compose.project.working_dir"}}'
         commands = {}
-        for line in _lines(["docker", "ps", "--all", "--format", columns]):
-            name, _, directory = line.partition(" ")
-            if name.startswith(f"qk{os.getpid()}-") or Path(directory).is_relative_to(self._temporary):
-                commands[f"containers/{name}.log"] = ["docker", "logs", name]
-                # The rest of `inspect` has the environment, with tokens.
-                commands[f"containers/{name}.json"] = ["docker", "inspect", "--format", "{{json .State}}", name]
+        for name in own_containers(PREFIX, self._temporary):
+            commands[f"containers/{name}.log"] = ["docker", "logs", name]
+            # The rest of `inspect` has the environment, with tokens.
+            commands[f"containers/{name}.json"] = ["docker", "inspect", "--format", "{{json .State}}", name]
         return commands
 
 
@@ -119,7 +117,7 @@ def _of_pods() -> dict[str, list[str]]:
     commands = {}
     for namespace in sorted(_namespaces):
         kubectl, folder = ["kubectl", "--namespace", namespace, "--request-timeout=20s"], f"pods/{namespace}"
-        for line in _lines([*kubectl, "get", "pods", "--output=name"]):
+        for line in output_lines([*kubectl, "get", "pods", "--output=name"]):
             pod = line.removeprefix("pod/")
             status = ["wget", "-q", "-O", "-", "http://127.0.0.1:9545/status"]
             commands |= {
@@ -131,22 +129,10 @@ def _of_pods() -> dict[str, list[str]]:
     return commands
 
 
-def _run(command: list[str], errors: int) -> str:
-    options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": errors}
-    return subprocess.run(command, text=True, errors="replace", timeout=60, check=False, **options).stdout
-
-
 def _output(command: list[str]) -> str:
     """Returns all that a command prints, or the reason why it did not end."""
+    options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
     try:
-        return _run(command, subprocess.STDOUT)
+        return subprocess.run(command, text=True, errors="replace", timeout=60, check=False, **options).stdout
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"{error}\n"
-
-
-def _lines(command: list[str]) -> list[str]:
-    """Returns the lines of a list; none if the machine lacks the program."""
-    try:
-        return _run(command, subprocess.DEVNULL).splitlines()
-    except (OSError, subprocess.TimeoutExpired):
-        return []
