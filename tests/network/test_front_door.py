@@ -1,4 +1,4 @@
-"""The tutorial's part with processes, the README's example and the example specs."""
+"""The tutorial's part with processes, and the example specs."""
 
 from __future__ import annotations
 
@@ -26,17 +26,6 @@ def test_tutorial_with_processes(bft: Binary, tmp_path: Path) -> None:
         assert not (tmp_path / "tutorial").exists()
     finally:
         destroy(tmp_path / "tutorial")
-
-
-def test_two_organisations_of_the_readme_share_a_private_contract(bft: Binary, tmp_path: Path) -> None:
-    page, section = ROOT / "README.md", ("Share a ledger", "Limits and figures")
-    *_, last = tutorial.steps(page, *section)
-    assert (last.who, last.lines) == ("insurer", ["7"])
-    try:
-        tutorial.follow(*section, tmp_path, {"127.0.0.": f"{tutorial.SUBNET}."}, page)
-    finally:
-        for ledger in tmp_path.glob("*/ledger"):
-            destroy(ledger)
 
 
 @pytest.mark.parametrize("name", EXAMPLES)

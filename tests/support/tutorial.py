@@ -15,6 +15,7 @@ from support.paths import ROOT
 from support.waiting import poll
 
 PAGE = ROOT / "docs/tutorial.md"
+README = ROOT / "README.md"
 SUBNET = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}"
 """Loopback addresses that no other test process uses."""
 _TIMEOUT = 600
@@ -48,6 +49,12 @@ def steps(path: Path, first: str, end: str | None) -> Iterator[Step]:
             yield Step(command, lines, who)
 
 
+def assert_ends_with_42_on_all_nodes(first: str, end: str) -> None:
+    """Asserts that a section of the README shows the result of a verified network, which `follow` then compares."""
+    *_, shown = (line for step in steps(README, first, end) for line in step.lines)
+    assert "holds 42 on all 5 nodes" in shown
+
+
 def follow(
     first: str,
     end: str,
@@ -67,7 +74,8 @@ def follow(
         if step.who:
             (folder / step.who).mkdir(exist_ok=True)
             command = f"cd {shlex.quote(str(folder / step.who))}; {command}"
-        script = f'set -ae; source "$0"; cd "$PWD"; {command}; {{ export -p; declare -f; }} > "$0"'
+        # The command has a line of its own, as it may end with a comment.
+        script = f'set -ae; source "$0"; cd "$PWD"; {command}\n{{ export -p; declare -f; }} > "$0"'
         done = subprocess.run(
             [*inside(step.who), "bash", "-c", script, state],
             env=environment,
