@@ -6,7 +6,6 @@ PYTHON ?= $(shell for p in python3 python3.13 python3.12 python3.11 python3.14; 
 DIR ?= mynet
 N ?= 5
 PYTEST_ARGS ?=
-SLOW_ARGS ?=
 BENCH_ARGS ?=
 
 # The tests start many interpreters, which should not compile the package each time.
@@ -18,7 +17,7 @@ bin := .venv/bin
 compile := $(bin)/uv pip compile --quiet --universal --no-strip-extras --python-version 3.11 --generate-hashes \
 	--no-emit-index-url --no-emit-find-links --no-header
 
-.PHONY: help up down test test-go test-python test-costly test-slow test-all bench lint format lock contracts protocol docs site clients outdated release setup setup-dev
+.PHONY: help up down test test-go test-python test-costly test-all bench lint format lock contracts protocol docs site clients outdated release setup setup-dev
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-12s %s\n", $$1, $$2 }'
@@ -43,13 +42,8 @@ test-python: setup-dev
 test-costly: setup-dev ## Run the unit tests that take too long for `make test`
 	@$(bin)/python -m pytest $(unit_and_smoke) -m "(smoke or not network) and costly and not slow" -n auto $(PYTEST_ARGS)
 
-test-slow: setup-dev ## Run the long scenarios, which take hours (SLOW_ARGS=--continue, or --help)
-	@$(bin)/python scripts/slow_tests.py $(SLOW_ARGS)
-
-test-all: test test-costly ## Run all tests; containers and pods need Docker and a cluster
-	@$(bin)/python -m pytest tests/network -m "not smoke and not slow" -n 3 --dist loadfile $(PYTEST_ARGS)
-	@$(bin)/python -m pytest tests/compose tests/kubernetes -m "not slow" $(PYTEST_ARGS)
-	@$(MAKE) --no-print-directory test-slow
+test-all: ## Run all checks and tests, which takes hours; needs Docker and a cluster (see `.ci/run --help`)
+	@.ci/run all
 
 bench: setup-dev ## Run the benchmarks, and print the rows of benchmarks/README.md (BENCH_ARGS=up)
 	@$(bin)/python benchmarks/all.py $(BENCH_ARGS)

@@ -45,7 +45,6 @@ def main() -> None:
     mode.add_argument("--quick", action="store_true", help="one round of the smallest size of each")
     mode.add_argument("--write", action="store_true", help="replace the tables in README.md")
     parser.add_argument("--options", type=shlex.split, default=[], help="options for each benchmark")
-    parser.add_argument("--third", type=int, metavar="N", help="only a third; three numbers in a row cover all")
     parser.add_argument("names", nargs="*", help=f"only these: {', '.join(NAMES)}")
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - set(NAMES):
@@ -53,8 +52,6 @@ def main() -> None:
     available = [*blocks(README.read_text(encoding="utf-8"))] if arguments.write else NAMES
     if unpublished := set(arguments.names) - set(available):
         parser.error(f"--write: first add the lines <!-- {min(unpublished)} --> and <!-- end --> to {README}")
-    if arguments.third is not None:
-        available = available[arguments.third % 3 :: 3]
     print(machine())
     failed = []
     for name in arguments.names or available:

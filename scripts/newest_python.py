@@ -1,6 +1,4 @@
-"""Prints the path of the newest CPython on this machine, if it is newer than the running one; otherwise nothing.
-
-    python3 scripts/newest_python.py
+"""Finds the newest CPython on this machine.
 
 Searches PATH and pyenv's versions. Ignores interpreters that do not run, such as shims for versions that are not
 selected, and pre-releases.
@@ -40,8 +38,3 @@ def _answer(python: Path) -> str:
     except (OSError, subprocess.SubprocessError):
         return ""
     return done.stdout.strip()
-
-
-if __name__ == "__main__":
-    if path := newest():
-        print(path)

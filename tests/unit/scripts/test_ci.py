@@ -1,4 +1,4 @@
-"""The scripts that CI uses: the coverage floor, the list of flaky tests and the search for a newer Python."""
+"""The scripts that CI uses: the coverage floor and the search for a newer Python."""
 
 from __future__ import annotations
 
@@ -7,9 +7,7 @@ from pathlib import Path
 import pytest
 
 import coverage_floor
-import flaky
 import newest_python
-from support.paths import ROOT
 
 
 @pytest.mark.parametrize(
@@ -46,31 +44,3 @@ def test_the_newest_python_is_one_that_runs(tmp_path: Path, monkeypatch: pytest.
     monkeypatch.setenv("PYENV_ROOT", str(tmp_path / "none"))
     assert newest_python.newest(90) == tmp_path / "python3.96"
     assert newest_python.newest(96) is None
-
-
-@pytest.mark.parametrize(
-    ("log", "code"),
-    [
-        ("FAILED tests/a.py::test_listed[one two] - AssertionError", 0),
-        ("FAILED tests/a.py::test_listed\nERROR tests/a.py::test_listed_too - in a fixture", 1),
-        ("FAILED tests/a.py::test_without_a_cause", 1),
-        ("up: 3 s\nload: 12 s, failed with exit code 1", 0),
-        ("up: 3 s, failed with exit code 1", 1),
-        ("pytest itself failed", 1),
-    ],
-)
-def test_a_second_try_counts_only_with_a_listed_cause(
-    log: str, code: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    listed = "tests/a.py::test_without_a_cause\ntests/a.py::test_listed  a browser's bug\nbenchmarks/load.py  wrk's\n"
-    (tmp_path / "list").write_text(f"# benchmarks/up.py  an example\n{listed}")
-    (tmp_path / "log").write_text(log)
-    monkeypatch.setattr(flaky, "LIST", tmp_path / "list")
-    assert flaky.main(str(tmp_path / "log")) == code
-
-
-def test_the_list_of_flaky_tests_is_short_and_names_tests_that_exist() -> None:
-    causes = flaky.causes_in(flaky.LIST.read_text(encoding="utf-8"))
-    assert len(causes) <= 5
-    for file, _, test in (name.partition("::") for name in causes):
-        assert f"def {test or 'main'}(" in (ROOT / file).read_text(encoding="utf-8")
