@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+from support.required import require
+
 _KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
 
 
@@ -39,4 +41,5 @@ def certify(ca: Path, folder: Path, name: str, *, address: str = "127.0.0.1", da
 
 
 def _openssl(folder: Path, *arguments: str) -> None:
+    require("openssl")
     subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True)

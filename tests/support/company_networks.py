@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shutil
 import struct
 import subprocess
 from collections import defaultdict
@@ -13,15 +12,11 @@ from pathlib import Path
 
 import pytest
 
+from support.required import require
 from support.waiting import poll
 
 PROXY_PORT = 3128
 PASSWORD = "a-password-for-no-log"
-
-
-def require(*programs):
-    if missing := [name for name in programs if not shutil.which(name)]:
-        pytest.skip(f"needs {', '.join(missing)}")
 
 
 @contextlib.contextmanager

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from dataclasses import dataclass
 
-import pytest
 from web3 import HTTPProvider, Web3
 
 from support.migration import EXPORTS
 from support.networks import TIMEOUT, eventually
+from support.required import require, unavailable
 
 DELAY = 2  # seconds
 _NONE = bytes(32)
@@ -22,13 +21,12 @@ console.log(require('solc').compile(fs.readFileSync(0, 'utf8'), {import: find}))
 
 def compile_contracts(folder):
     """Compiles Governed.sol for GoQuorum's EVM, with packages from npm."""
-    if not shutil.which("npm"):
-        pytest.skip("there is no npm")
+    require("npm")
     (folder / "package.json").write_text("{}")
     options = {"cwd": folder, "capture_output": True, "text": True, "timeout": 5 * TIMEOUT}
     install = ["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", *_PACKAGES]
     if (done := subprocess.run(install, check=False, **options)).returncode:
-        pytest.skip(f"solc cannot be installed: {done.stderr.strip()[-300:]}")
+        unavailable(f"solc cannot be installed: {done.stderr.strip()[-300:]}")
     settings = {"evmVersion": "istanbul", "outputSelection": {"Governed.sol": {"*": ["abi", "evm.bytecode.object"]}}}
     sources = {"Governed.sol": {"content": (EXPORTS / "Governed.sol").read_text()}}
     request = json.dumps({"language": "Solidity", "sources": sources, "settings": settings})

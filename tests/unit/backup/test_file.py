@@ -30,6 +30,7 @@ from quorumkit.backup.file import (
 )
 from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError, QuorumkitError, UsageError
 from quorumkit.util.tar import Tree, Writer, entries, files_in, header
+from support.required import require
 
 FILES = {"first": b"1" * 3000, "second": os.urandom(200_000), "empty": b""}
 ABOUT = About("bank", "2026-01-31T04:00:00+00:00")
@@ -108,6 +109,7 @@ def test_wrong_key_does_not_open_the_file(backup: Path, tmp_path: Path) -> None:
 
 
 def test_ssh_keys_are_accepted(tmp_path: Path) -> None:
+    require("ssh-keygen")
     key = tmp_path / "id"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)], check=True)
     path = tmp_path / "bank.backup"
@@ -117,6 +119,7 @@ def test_ssh_keys_are_accepted(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("between", ["\n", " \r\n# the deputy\r\n\r\n", " ", ", "])
 def test_each_key_of_one_value_opens_the_backup(tmp_path: Path, between: str) -> None:
+    require("ssh-keygen")
     keys = [tmp_path / "one", tmp_path / "two"]
     for key in keys:
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)], check=True)

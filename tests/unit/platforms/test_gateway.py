@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import json
 import re
-import shutil
 import socket
 import subprocess
 from collections.abc import Awaitable, Callable
@@ -35,6 +34,7 @@ from quorumkit.util.reporting import silent
 from support.fake_platform import FakePlatform
 from support.logs import Log
 from support.ports import free_ports
+from support.required import require
 from support.samples import fixed_addresses, planned, spec_of
 from support.waiting import until
 
@@ -85,9 +85,9 @@ def test_observers_are_preferred_to_validators() -> None:
     assert servers(public) == ["node5 127.0.0.1:8605"]
 
 
-@pytest.mark.skipif(shutil.which("haproxy") is None, reason="no haproxy on PATH: apt-get install haproxy")
 @pytest.mark.parametrize("in_container", [False, True])
 def test_haproxy_accepts_the_configuration(tmp_path: Path, in_container: bool) -> None:
+    require("haproxy")
     path = tmp_path / "haproxy.cfg"
     path.write_text("\n".join(configured(spec_of(3, 1, gateway=True), in_container=in_container)) + "\n")
     done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
@@ -141,9 +141,9 @@ class Nodes:
         return web.Response(status=200 if self.ready[request.match_info["name"]] else 503)
 
 
-@pytest.mark.skipif(shutil.which("haproxy") is None, reason="no haproxy on PATH: apt-get install haproxy")
 @pytest.mark.parametrize("observers", [0, 1])
 async def test_client_sticks_to_its_node_until_the_node_is_gone(tmp_path: Path, observers: int) -> None:
+    require("haproxy")
     (port,) = free_ports(1)
     spec = spec_of(3, observers, gateway=True)
     path, log = tmp_path / "haproxy.cfg", Log()

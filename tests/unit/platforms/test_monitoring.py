@@ -27,6 +27,7 @@ from quorumkit.platforms.compose.render import render_compose, render_exchanged_
 from quorumkit.util.certificates import expiry_of
 from support.certificates import authority
 from support.paths import ROOT
+from support.required import require
 from support.samples import planned, spec_of
 
 RULES: dict[str, Any] = YAML(typ="safe", pure=True).load(shared_file("rules.yaml"))
@@ -171,15 +172,12 @@ def test_processes_need_an_external_prometheus() -> None:
         spec_of(4, monitoring=True)
 
 
-promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool (Debian: prometheus)")
-
-
 def check(tmp_path: Path, *arguments: str) -> None:
+    require("promtool")  # in Debian's package prometheus
     done = subprocess.run(["promtool", *arguments], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@promtool
 def test_prometheus_accepts_the_configuration(tmp_path: Path) -> None:
     (tmp_path / "rules.yaml").write_bytes(shared_file("rules.yaml"))
     (tmp_path / "prometheus.yml").write_text(json.dumps(prometheus_config(["node1:9545"], "rules.yaml")))
@@ -326,7 +324,6 @@ def test_each_alert_has_a_test_with_a_real_fault() -> None:
     assert set(ALERTS) - awaited == set()
 
 
-@promtool
 @pytest.mark.costly
 def test_each_alert_fires_when_it_should_and_only_then(tmp_path: Path) -> None:
     (tmp_path / "rules.yaml").write_bytes(shared_file("rules.yaml"))

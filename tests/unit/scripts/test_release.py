@@ -13,6 +13,7 @@ from packaging.version import Version
 from quorumkit import __version__
 from quorumkit.util.commit import COMMIT_NAME, find_commit
 from release import ROOT, VERSION, disagreements
+from support.required import require
 
 CHANGELOG = """# Changelog
 
@@ -87,6 +88,7 @@ def test_development_version_is_not_released() -> None:
 
 
 def git(folder: Path, *words: str) -> str:
+    require("git")
     identity = ["-c", "user.name=a", "-c", "user.email=a@example.org"]
     return subprocess.run(["git", *identity, *words], cwd=folder, check=True, capture_output=True, text=True).stdout
 
