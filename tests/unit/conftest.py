@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import errno
+import fcntl
 import ipaddress
 import os
 import socket
@@ -28,7 +30,10 @@ from quorumkit.util.commands import compose_command
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeSocket
 from support.ports import free_ports
+from support.required import require
 from support.samples import fixed_addresses, spec_of
+from support.stand_ins import StandIns
+from support.virtual_time import VirtualClock
 
 
 @pytest.fixture(autouse=True)
@@ -77,6 +82,31 @@ def only_loopback(monkeypatch: pytest.MonkeyPatch) -> None:
 def fake_sockets(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lets the handle connect to the nodes of a `FakePlatform`, as well as to real sockets."""
     monkeypatch.setattr("quorumkit.platforms.nodes.IpcRpc", FakeSocket)
+
+
+@pytest.fixture(autouse=True)
+def virtual_time(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Runs a test with the marker `virtual_time` on a `VirtualClock`. Use it wherever a result depends on a time limit
+    or a pause."""
+    clock = VirtualClock()
+    if request.node.get_closest_marker("virtual_time"):
+        clock.install(monkeypatch)
+    yield
+    assert not clock.misuses, f"the marker `virtual_time` does not suit a test that {' and '.join(clock.misuses)}"
+
+
+@pytest.fixture
+def owner_after_chown(monkeypatch: pytest.MonkeyPatch) -> Callable[[Path], int | None]:
+    """Records changes of owner in place of making them, which only root may. Returns a function that finds the user to
+    whom a file or a link was given."""
+    owners: dict[int, int] = {}
+
+    def chown(file: Any, uid: int, gid: int, **options: Any) -> None:
+        owners[os.stat(file, **options).st_ino] = uid  # noqa: PTH116 - also takes descriptors
+
+    monkeypatch.setattr(os, "chown", chown)
+    monkeypatch.setattr(os, "fchown", chown)
+    return lambda path: owners.get(path.lstat().st_ino)
 
 
 @pytest.fixture
@@ -136,7 +166,87 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callab
     compose_command.cache_clear()
 
 
-def pytest_runtest_setup() -> None:
-    """Resets the recursion limit. py-evm raises it on import, and deeply nested input would then overflow the stack in
-    later tests."""
+@contextlib.contextmanager
+def _one_worker_at_a_time(path: Path) -> Iterator[None]:
+    """Locks a file, so that only the first of xdist's workers fills a cache, and the others read it. In a new checkout,
+    each worker would otherwise spend two thirds of its collection on the same work."""
+    with path.open("rb") as file:
+        with contextlib.suppress(OSError):  # some network file systems refuse this lock
+            fcntl.flock(file, fcntl.LOCK_EX)
+        yield
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    """Python compiles a test file and its libraries during this hook."""
+    with _one_worker_at_a_time(collector.path) if isinstance(collector, pytest.Module) else contextlib.nullcontext():
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems():
+    """Hypothesis searches all source files for constants during this hook."""
+    with _one_worker_at_a_time(Path(__file__)):
+        return (yield)
+
+
+# Tests run with stand-ins for Docker, Helm, Node.js and the like, and fail if they call one. These are hooks, because a
+# fixture would miss the calls of a module's fixtures.
+
+_STAND_INS = pytest.StashKey[StandIns]()
+_PATH = pytest.StashKey[pytest.MonkeyPatch]()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers", "real_programs(*names): a costly unit test that runs programs such as Docker, Helm or Node.js"
+    )
+    config.addinivalue_line("markers", "virtual_time: a unit test whose clock moves only while its event loop waits")
+
+
+def _stand_ins(config: pytest.Config) -> StandIns:
+    if _STAND_INS not in config.stash:
+        config.stash[_STAND_INS] = StandIns(config._tmp_path_factory.mktemp("stand-ins"))
+    return config.stash[_STAND_INS]
+
+
+@contextlib.contextmanager
+def _refusing_calls(item: pytest.Item) -> Iterator[None]:
+    try:
+        yield
+    finally:
+        if calls := _stand_ins(item.config).take_calls():
+            pytest.fail(
+                f"this unit test ran `{'`, `'.join(calls)}`, which `make test` must not need. "
+                "Fake the program, or give the test the markers `real_programs(NAME, …)` and `costly`.",
+                pytrace=False,
+            )
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_setup(item: pytest.Item):
+    # py-evm raises the limit on import, and deeply nested input would then overflow the stack in later tests.
     sys.setrecursionlimit(1000)
+    patch = item.stash[_PATH] = pytest.MonkeyPatch()
+    wanted = [name for marker in item.iter_markers("real_programs") for name in marker.args]
+    patch.setenv("PATH", str(_stand_ins(item.config).folder_without(wanted)), prepend=os.pathsep)
+    if wanted and not item.get_closest_marker("costly"):
+        pytest.fail("a test with the marker `real_programs` must be `costly` too", pytrace=False)
+    require(*wanted)
+    with _refusing_calls(item):
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_call(item: pytest.Item):
+    with _refusing_calls(item):
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_teardown(item: pytest.Item):
+    try:
+        with _refusing_calls(item):
+            return (yield)
+    finally:
+        item.stash[_PATH].undo()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import stat
 import tempfile
 from pathlib import Path
@@ -51,8 +50,7 @@ def test_console_script_is_in_a_directory_only_the_node_can_write(
     assert treasure.read_text() == "precious"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="for root")
-def test_symlink_target_is_not_exposed(tmp_path: Path) -> None:
+def test_symlink_target_is_not_exposed(tmp_path: Path, owner_after_chown) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "file").write_text("x")
@@ -62,8 +60,8 @@ def test_symlink_target_is_not_exposed(tmp_path: Path) -> None:
     (node / "folder").symlink_to(outside)
     (node / "data/link").symlink_to(outside / "file")
     chown_tree(node, 10001, 10001)
-    assert {path.lstat().st_uid for path in (node, node / "data", node / "data/key", node / "data/link")} == {10001}
-    assert {path.stat().st_uid for path in (outside, outside / "file")} == {0}
+    assert {owner_after_chown(path) for path in (node, node / "data", node / "data/key", node / "data/link")} == {10001}
+    assert {owner_after_chown(path) for path in (outside, outside / "file")} == {None}
 
 
 class Client:

@@ -12,6 +12,7 @@ from quorumkit.model import seal
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.lifecycle.create import generate
+from quorumkit.platforms.compose import project as compose_project
 from quorumkit.platforms.compose.platform import ComposePlatform
 from quorumkit.platforms.compose.project import Project
 from quorumkit.platforms.compose.render import passed_variables
@@ -93,7 +94,10 @@ def test_keys_are_not_sealed_for_containers_that_could_not_open_them(tmp_path, c
 
 
 @pytest.mark.parametrize("identities", ["generated", "exchanged"])
-def test_containers_get_the_variables_of_object_stores_only_with_scheduled_backups(tmp_path, identities):
+def test_containers_get_the_variables_of_object_stores_only_with_scheduled_backups(tmp_path, monkeypatch, identities):
+    monkeypatch.setattr(compose_project, "docker_subnets", dict)
+    monkeypatch.setattr(compose_project, "docker", lambda *arguments: "")
+
     def environment(name, **more):
         spec = parse_spec({"name": name, "runtime": "compose", "identities": identities, **more})
         directory = NetworkDirectory(tmp_path / name)

@@ -35,6 +35,8 @@ from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import silent
 from support.samples import fixed_addresses, identity_number, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 NODES = 3
 
 
@@ -84,6 +86,9 @@ class Engine:
             case _:
                 raise AssertionError(words)
         return ""
+
+    def find_image(self, name: str) -> Image | None:
+        return Image(name, self.images[name], "", "", 1) if name in self.images else None
 
     def run(self, command: Sequence[str], **_: Any) -> str:
         """Fakes `docker logs`, and the status query that one container sends to all."""
@@ -146,6 +151,7 @@ def engine(directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Engi
     for module in (compose_project, platform_module, volumes):
         monkeypatch.setattr(module, "docker", made.docker)
     monkeypatch.setattr(compose_project, "run", made.run)
+    monkeypatch.setattr(platform_module, "find_image", made.find_image)
 
     async def output_of(command: Sequence[str], **_: Any) -> str:
         return made.run(command)

@@ -167,18 +167,31 @@ def _init(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirec
     return directory, YAML(typ="safe", pure=True).load(directory.compose)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_files_made_by_root_go_to_the_image_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _work_as(user: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets this process and all files seem to belong to that user, whoever runs the test."""
+    stat = Path.stat
+
+    def stat_of_user(path: Path, **options: Any) -> os.stat_result:
+        fields, named = stat(path, **options).__reduce__()[1]
+        return os.stat_result((*fields[:4], user, user, *fields[6:]), named)
+
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    monkeypatch.setattr(Path, "stat", stat_of_user)
+
+
+def test_files_made_by_root_go_to_the_image_user(tmp_path, monkeypatch, owner_after_chown):
+    _work_as(0, monkeypatch)
     directory, project = _init(tmp_path, monkeypatch)
     assert project["services"]["node1"]["user"] == "10001:10001"
-    assert {path.stat().st_uid for path in directory.node("node1").rglob("*")} == {10001}
-    assert directory.spec.stat().st_uid == 0
+    assert {owner_after_chown(path) for path in directory.node("node1").rglob("*")} == {10001}
+    assert owner_after_chown(directory.spec) is None
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="for anybody but root")
-def test_files_made_by_a_user_keep_their_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    _, project = _init(tmp_path, monkeypatch)
-    assert project["services"]["node1"]["user"] == f"{os.geteuid()}:{os.getegid()}"
+def test_files_made_by_a_user_keep_their_owner(tmp_path, monkeypatch, owner_after_chown):
+    _work_as(1234, monkeypatch)
+    directory, project = _init(tmp_path, monkeypatch)
+    assert project["services"]["node1"]["user"] == "1234:1234"
+    assert {owner_after_chown(path) for path in directory.path.rglob("*")} == {None}
 
 
 def test_subnet_is_kept_until_the_network_outgrows_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

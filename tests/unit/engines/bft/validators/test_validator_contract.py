@@ -6,7 +6,6 @@ import hashlib
 import json
 import os
 import re
-import shutil
 import subprocess
 from importlib.resources import files
 from pathlib import Path
@@ -32,6 +31,7 @@ from quorumkit.engines.bft.validators.validator_contract import (
 from quorumkit.ethereum.hashing import keccak256
 from support.evm import GAS_OF_A_TRANSACTION, Evm, Outcome
 from support.paths import ROOT
+from support.required import unavailable
 
 pytestmark = pytest.mark.costly
 
@@ -513,9 +513,8 @@ def test_genesis_code_ends_with_the_metadata_hash() -> None:
     assert _ipfs(metadata) in bytes.fromhex(artifact()["deployedBytecode"][2:])[-53:]
 
 
+@pytest.mark.real_programs("node", "npx")
 def test_artifact_matches_the_compiled_source(tmp_path: Path) -> None:
-    if shutil.which("npx") is None:
-        pytest.skip("there is no Node.js")
     compiler = artifact()["compiler"].partition("+")[0]
     made = subprocess.run(
         ["npx", "--yes", "--package", f"solc@{compiler}", "--", "node", "compile.mjs", str(tmp_path / "made.json")],
@@ -527,7 +526,7 @@ def test_artifact_matches_the_compiled_source(tmp_path: Path) -> None:
         check=False,
     )
     if made.returncode and "solc" in made.stderr and "npm error" in made.stderr:
-        pytest.skip(f"solc {compiler} cannot be had: {made.stderr.strip().splitlines()[-1]}")
+        unavailable(f"solc {compiler} cannot be had: {made.stderr.strip().splitlines()[-1]}")
 
     assert made.returncode == 0, made.stderr
     assert (tmp_path / "made.json").read_bytes() == (SOURCES / "Validators.json").read_bytes()
