@@ -24,7 +24,7 @@ func TestPortIsBoundBeforeGethRuns(t *testing.T) {
 		address := free.Addr().(*net.TCPAddr)
 		free.Close()
 		folder := t.TempDir()
-		config, path, socket := filepath.Join(folder, "geth.toml"), filepath.Join(folder, "geth.ipc"), filepath.Join(folder, "rpc.ipc")
+		config, path, socket := filepath.Join(folder, "geth.toml"), rpctest.SocketPath(t, "geth.ipc"), rpctest.SocketPath(t, "rpc.ipc")
 		text := fmt.Sprintf("[Node]\nHTTPHost = \"127.0.0.1\"\nHTTPPort = %d\nHTTPModules = [\"eth\"]\n", address.Port)
 		if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -35,7 +35,7 @@ func TestPortIsBoundBeforeGethRuns(t *testing.T) {
 		go func() { ended <- run(stop, parseFlags(args)) }()
 
 		waitForStatus := func(expected int) (code int, text string) {
-			for deadline := time.Now().Add(10 * time.Second); code != expected && time.Now().Before(deadline); time.Sleep(pollInterval) {
+			for deadline := time.Now().Add(rpctest.Patience); code != expected && time.Now().Before(deadline); time.Sleep(pollInterval) {
 				response, err := http.Post("http://"+address.String(), "application/json", strings.NewReader(rpctest.Request(1, "eth_a", "[]")))
 				if err == nil {
 					answer, _ := io.ReadAll(response.Body)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"quorumkit.invalid/rpc/internal/geth"
@@ -24,18 +25,20 @@ func sleep(t *testing.T, clock Clock, age int64) {
 }
 
 func TestNowIsTheValidatorsTimeOnceTheBlockIsOld(t *testing.T) {
-	clock := Clock(filepath.Join(t.TempDir(), "idle.json"))
-	if _, ok := clock.Now(); ok {
-		t.Error("the chain does not sleep")
-	}
-	sleep(t, clock, 0)
-	if _, ok := clock.Now(); ok {
-		t.Error("the block is new")
-	}
-	sleep(t, clock, 30)
-	if now, ok := clock.Now(); !ok || time.Until(time.Unix(int64(now), 0)).Round(time.Minute) != time.Hour {
-		t.Error(now, ok)
-	}
+	synctest.Test(t, func(t *testing.T) { // time stands still, so a new block stays new
+		clock := Clock(filepath.Join(t.TempDir(), "idle.json"))
+		if _, ok := clock.Now(); ok {
+			t.Error("the chain does not sleep")
+		}
+		sleep(t, clock, 0)
+		if _, ok := clock.Now(); ok {
+			t.Error("the block is new")
+		}
+		sleep(t, clock, 30)
+		if now, ok := clock.Now(); !ok || time.Until(time.Unix(int64(now), 0)).Round(time.Minute) != time.Hour {
+			t.Error(now, ok)
+		}
+	})
 }
 
 func TestOnlyRequestsAtTheLatestBlockGetThePresentTime(t *testing.T) {

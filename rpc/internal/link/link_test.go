@@ -28,6 +28,7 @@ func TestOneListenerCarriesAllServicesBothWays(t *testing.T) {
 	bank, insurer := pair(t)
 	insurer.add(bank, bank.address())
 	bank.until("")
+	insurer.until("")
 	for _, service := range []string{"bft", "p2p", "tm"} {
 		wantGreeting(t, insurer.call(service), service+" of bank for "+bank.config.Peers[0].Loopback+":")
 		wantGreeting(t, bank.call(service), service+" of insurer for "+insurer.config.Peers[0].Loopback+":")

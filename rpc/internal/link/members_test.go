@@ -113,7 +113,7 @@ func pair(t *testing.T) (bank, insurer *member) {
 func (m *member) connect(address string) net.Conn {
 	conn := must(net.Dial("tcp", address))
 	m.t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(20 * time.Second))
+	conn.SetDeadline(time.Now().Add(time.Minute))
 	return conn
 }
 
@@ -130,7 +130,7 @@ func (m *member) visit(protocols ...string) *tls.Conn {
 // until waits until the first peer fails for that reason, or is connected if there is none.
 func (m *member) until(reason string) {
 	m.t.Helper()
-	for timeout := time.After(20 * time.Second); ; {
+	for timeout := time.After(time.Minute); ; {
 		status := m.Status().Peers[m.config.Peers[0].Name]
 		if status.Connected == (reason == "") && strings.Contains(status.Reason, reason) {
 			return

@@ -1,8 +1,11 @@
 package methods_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -58,22 +61,72 @@ func TestBatches(t *testing.T) {
 	}
 }
 
-func TestBatchStopsAtDeadline(t *testing.T) {
+// deadline is a context whose deadline passes when the context in it is cancelled.
+type deadline struct{ context.Context }
+
+func (d deadline) Err() error {
+	if d.Context.Err() != nil {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+// Value hides the inner context, from which derived contexts would otherwise take their error.
+func (deadline) Value(any) any { return nil }
+
+// postUntil posts a batch, whose deadline passes while geth is busy with the request for which isLate returns true.
+func postUntil(t *testing.T, batch []string, isLate func(method string) bool) (*rpctest.FakeGeth, string) {
+	ctx, expire := context.WithCancel(t.Context())
+	defer expire()
 	fake := rpctest.StartGeth(t)
 	fake.Results = func(method, _ string) string {
-		if method == "eth_call" {
-			time.Sleep(1500 * time.Millisecond)
+		if isLate(method) {
+			expire()
+			return rpctest.NoResponse
 		}
 		return ""
 	}
+	port := rpctest.Serve(t, rpctest.Config(methods.NewTable(geth.NewClient(fake.Path), false)))
+	req := httptest.NewRequestWithContext(deadline{ctx}, http.MethodPost, port.URL+"/", strings.NewReader("["+strings.Join(batch, ",")+"]"))
+	req.Header.Set("Content-Type", "application/json")
+	response := httptest.NewRecorder()
+	port.Config.Handler.ServeHTTP(response, req)
+	return fake, response.Body.String()
+}
+
+func TestBatchHasTheTimeoutOfTheServer(t *testing.T) {
+	table := methods.NewTable(geth.NewClient(rpctest.StartGeth(t).Path), false)
+	table.Add("eth_hoursLeft", methods.Method{Route: func(*jsonrpc.Request) (methods.Handler, error) {
+		return func(ctx context.Context) (any, error) {
+			end, _ := ctx.Deadline()
+			return time.Until(end).Round(time.Hour).Hours(), nil
+		}, nil
+	}})
+	config := rpctest.Config(table)
+	config.Timeout = 5 * time.Hour
+	_, text := rpctest.Post(t, rpctest.Serve(t, config).URL, "["+rpctest.Request(1, "eth_hoursLeft", "[]")+"]")
+	if gjson.Get(text, "#.result").Raw != "[5]" {
+		t.Error(text)
+	}
+}
+
+func TestBatchTimesOutIfGethDoesNotAnswer(t *testing.T) {
+	fake := rpctest.StartGeth(t)
+	fake.Results = func(string, string) string { return rpctest.NoResponse }
 	config := rpctest.Config(methods.NewTable(geth.NewClient(fake.Path), false))
-	config.Timeout = time.Second
-	port := rpctest.Serve(t, config)
+	config.Timeout = 150 * time.Millisecond
+	_, text := rpctest.Post(t, rpctest.Serve(t, config).URL, "["+rpctest.Request(1, "eth_call", "[]")+"]")
+	if gjson.Get(text, "#.error.code").Raw != "[-32002]" {
+		t.Error(text)
+	}
+}
+
+func TestBatchStopsAtDeadline(t *testing.T) {
 	batch := []string{
 		rpctest.Request(1, "eth_sendRawTransaction", `["0x01"]`), rpctest.Request(2, "eth_call", "[]"),
 		rpctest.Request(3, "eth_sendRawTransaction", `["0x02"]`), rpctest.Request(4, "eth_sendTransaction", "[{}]"),
 	}
-	_, text := rpctest.Post(t, port.URL, "["+strings.Join(batch, ",")+"]")
+	fake, text := postUntil(t, batch, func(method string) bool { return method == "eth_call" })
 	if gjson.Get(text, "#.id").Raw != "[1,2,3,4]" || gjson.Get(text, "#.error.code").Raw != "[-32002,-32002,-32002]" ||
 		!gjson.Get(text, "0.result").Exists() {
 		t.Error(text)
@@ -84,22 +137,12 @@ func TestBatchStopsAtDeadline(t *testing.T) {
 }
 
 func TestBatchSendsTenCallsAtOnce(t *testing.T) {
-	fake := rpctest.StartGeth(t)
-	calls := 0
-	fake.Results = func(string, string) string {
-		if calls++; calls == 11 {
-			time.Sleep(1500 * time.Millisecond)
-		}
-		return ""
-	}
-	config := rpctest.Config(methods.NewTable(geth.NewClient(fake.Path), false))
-	config.Timeout = time.Second
-	port := rpctest.Serve(t, config)
 	batch := make([]string, 30)
 	for i := range batch {
 		batch[i] = rpctest.Request(i, "eth_call", "[]")
 	}
-	_, text := rpctest.Post(t, port.URL, "["+strings.Join(batch, ",")+"]")
+	calls := 0
+	fake, text := postUntil(t, batch, func(string) bool { calls++; return calls == 11 })
 	if gjson.Get(text, "#.result|#").Int() != 10 || gjson.Get(text, "#.error|#").Int() != 20 {
 		t.Error(text)
 	}

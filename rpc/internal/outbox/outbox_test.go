@@ -25,11 +25,14 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
-func init() {
+func TestMain(m *testing.M) {
 	reviewInterval, lateAfter, examineAfter, refusedFor = 10*time.Millisecond, 20*time.Millisecond, 20*time.Millisecond, 50*time.Millisecond
 	offerPause, slowPause = 20*time.Millisecond, 50*time.Millisecond
+	maxFullWait = rpctest.Patience
+	rpctest.RunMany(m)
 }
 
 var (
@@ -51,21 +54,20 @@ type testNode struct {
 }
 
 func newNode(t *testing.T, settings Settings, changes ...func(*ethconfig.Config)) *testNode {
-	dir, _ := os.MkdirTemp("", "geth") // t.TempDir may be too long for a socket
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	socket := rpctest.SocketPath(t, "geth.ipc")
 	config := *params.AllDevChainProtocolChanges
 	config.AmsterdamTime, config.BogotaTime = nil, nil
 	rich := types.Account{Balance: new(big.Int).Lsh(common.Big1, 90)}
 	chain := simulated.NewBackend(types.GenesisAlloc{alice: rich, bob: rich}, func(node *node.Config, eth *ethconfig.Config) {
-		node.IPCPath = filepath.Join(dir, "geth.ipc")
+		node.IPCPath = socket
 		eth.Genesis.Config, eth.Genesis.GasLimit, eth.Miner.GasCeil, eth.TxPool.NoLocals = &config, 10_000_000, 10_000_000, true
 		for _, change := range changes {
 			change(eth)
 		}
 	})
 	t.Cleanup(func() { chain.Close() })
-	settings.Directory, settings.SyncTimeout, settings.MaxSyncTimeout = filepath.Join(dir, "transactions"), time.Minute, time.Minute
-	n := &testNode{T: t, chain: chain, client: geth.NewClient(filepath.Join(dir, "geth.ipc")), settings: settings, stop: func() {}}
+	settings.Directory, settings.SyncTimeout, settings.MaxSyncTimeout = filepath.Join(t.TempDir(), "transactions"), rpctest.Patience, rpctest.Patience
+	n := &testNode{T: t, chain: chain, client: geth.NewClient(socket), settings: settings, stop: func() {}}
 	n.until("geth has indexed its blocks", func() bool {
 		chain.Commit()
 		return n.callGeth("eth_getTransactionByHash", common.Hash{}) == nil
@@ -112,10 +114,8 @@ func (n *testNode) send(tx *types.Transaction) {
 
 func (n *testNode) until(what string, isSo func() bool) {
 	n.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !isSo(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			n.Fatal("timeout:", what)
-		}
+	if !rpctest.Eventually(isSo) {
+		n.Fatal("timeout:", what)
 	}
 }
 
@@ -171,6 +171,7 @@ func rawOf(tx *types.Transaction) hexutil.Bytes {
 }
 
 func TestAcceptedTransactionsAndCopiesSurviveACrash(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	own, waiting, peers := transfer(aliceKey, 0), transfer(aliceKey, 2), transfer(bobKey, 0)
 	n.send(own)
@@ -196,6 +197,7 @@ func TestAcceptedTransactionsAndCopiesSurviveACrash(t *testing.T) {
 }
 
 func TestAccountIsNotStuckWhileItsQueueMoves(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	// The simulated miner asks for a higher tip than the second transaction pays.
 	first, second := transfer(aliceKey, 0), transfer(aliceKey, 1, func(tx *types.DynamicFeeTx) { tx.GasTipCap = big.NewInt(1) })
@@ -252,6 +254,7 @@ func TestEachKindOfRecordIsReadAgain(t *testing.T) {
 }
 
 func TestLostTransactionKeepsItsNonce(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	tx := transfer(aliceKey, 0)
 	n.send(tx)
@@ -265,6 +268,7 @@ func TestLostTransactionKeepsItsNonce(t *testing.T) {
 }
 
 func TestReplacedTransactionNeverReturns(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	for _, nonce := range []uint64{0, 2} { // geth reports only the replacement of one that can run
 		old, replacement := transfer(aliceKey, nonce), transfer(aliceKey, nonce, payingMore)
@@ -278,6 +282,7 @@ func TestReplacedTransactionNeverReturns(t *testing.T) {
 }
 
 func TestNonceUsedElsewhereIsAReason(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	own, included := transfer(aliceKey, 0), transfer(bobKey, 0)
 	n.send(own)
@@ -296,6 +301,7 @@ func TestNonceUsedElsewhereIsAReason(t *testing.T) {
 }
 
 func TestTransactionThatNoBlockTakesIsRefusedOrDropped(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	oversized, other := transfer(aliceKey, 0, burningGas), transfer(bobKey, 0)
 	n.send(oversized)
@@ -313,6 +319,7 @@ func TestTransactionThatNoBlockTakesIsRefusedOrDropped(t *testing.T) {
 }
 
 func TestUnpayableTransactionIsDropped(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	most := func(tx *types.DynamicFeeTx) { tx.Value = new(big.Int).Lsh(big.NewInt(3), 88) }
 	second := transfer(aliceKey, 1, most)
@@ -323,6 +330,7 @@ func TestUnpayableTransactionIsDropped(t *testing.T) {
 }
 
 func TestExpiredTransactionNeverRuns(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{Lifetime: time.Nanosecond})
 	waiting := transfer(aliceKey, 1)
 	n.send(waiting)
@@ -333,6 +341,7 @@ func TestExpiredTransactionNeverRuns(t *testing.T) {
 }
 
 func TestJournalOfEarlierReleasesIsTakenOver(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	kept, notified, replaced, expired := transfer(aliceKey, 0), transfer(aliceKey, 1, payingMore), transfer(aliceKey, 1), transfer(bobKey, 1)
 	line := func(tx *types.Transaction, from common.Address, more string) string {
@@ -356,6 +365,7 @@ func TestJournalOfEarlierReleasesIsTakenOver(t *testing.T) {
 }
 
 func TestNoHashWithoutStorage(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	n.stop()
 	n.file.out.Close()
@@ -379,6 +389,7 @@ func (n *testNode) batch(txs ...*types.Transaction) string {
 }
 
 func TestLongBatchIsSentInOrder(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	var txs []*types.Transaction
 	for nonce := range uint64(3 * geth.MaxBatchSize) {
@@ -397,6 +408,7 @@ func TestLongBatchIsSentInOrder(t *testing.T) {
 }
 
 func TestBatchWaitsForRoomWithoutOverfillingThePool(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{Pool: Limits{Pending: 16, Queued: 64}, FreeGas: true})
 	var txs []*types.Transaction
 	for nonce := range uint64(20) {
@@ -416,6 +428,7 @@ func TestBatchWaitsForRoomWithoutOverfillingThePool(t *testing.T) {
 }
 
 func TestSyncReturnsTheReceiptOrTheReason(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	response := make(chan string)
 	sync := func(tx *types.Transaction, params ...any) {
@@ -439,6 +452,7 @@ func TestSyncReturnsTheReceiptOrTheReason(t *testing.T) {
 }
 
 func TestMissedTransactionsAreRelayed(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{})
 	first, second, received := transfer(aliceKey, 0), transfer(aliceKey, 1), transfer(bobKey, 0)
 	for _, tx := range []*types.Transaction{first, second, transfer(aliceKey, 5)} {

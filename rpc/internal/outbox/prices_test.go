@@ -14,6 +14,7 @@ func offering(feeCap, tip int64) func(*types.DynamicFeeTx) {
 }
 
 func TestPriceThatNoBlockEverTakesIsRefused(t *testing.T) {
+	t.Parallel()
 	const tip = 1e9
 	n := newNode(t, Settings{MinTip: tip}, func(eth *ethconfig.Config) { eth.Miner.GasPrice = big.NewInt(tip) })
 	for _, price := range []int64{tip, tip + lowestBaseFee - 1} {

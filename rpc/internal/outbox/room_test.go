@@ -19,6 +19,7 @@ func (n *testNode) refuses(nonce uint64, want error) {
 	}
 }
 
+// This test changes maxFullWait, so it cannot run in parallel.
 func TestFullPoolRefusesUnlessGethCanDecideByPrice(t *testing.T) {
 	defer func(usual time.Duration) { maxFullWait = usual }(maxFullWait)
 	maxFullWait = 10 * time.Millisecond
@@ -41,6 +42,7 @@ func TestFullPoolRefusesUnlessGethCanDecideByPrice(t *testing.T) {
 }
 
 func TestTransactionWaitsForRoomThatOnlyGethLacks(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{FreeGas: true}, func(eth *ethconfig.Config) { eth.TxPool.GlobalSlots, eth.TxPool.GlobalQueue = 1, 1 })
 	n.send(transfer(bobKey, 0))
 	n.send(transfer(bobKey, 1))
@@ -57,6 +59,7 @@ func TestTransactionWaitsForRoomThatOnlyGethLacks(t *testing.T) {
 }
 
 func TestFullQueueRefusesOnlyTransactionsWithAGap(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{Pool: Limits{Pending: 16, Queued: 8}, FreeGas: true})
 	for nonce := range uint64(7) {
 		n.send(transfer(aliceKey, nonce+1))
@@ -75,6 +78,7 @@ func TestFullQueueRefusesOnlyTransactionsWithAGap(t *testing.T) {
 
 // A private transaction takes a while from its reservation to geth, as its payload is delivered first.
 func TestRoomIsReservedWhileAPayloadIsDelivered(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, Settings{Pool: Limits{Pending: 1}, FreeGas: true})
 	n.Send(t.Context(), &Draft{Signed: transfer(aliceKey, 0), Deliver: func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 2*roomInterval)

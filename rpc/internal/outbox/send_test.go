@@ -53,6 +53,7 @@ func refusal(message string) string {
 }
 
 func TestNewAccountWaitsForItsPreviousTransaction(t *testing.T) {
+	t.Parallel()
 	refusals := []string{"in-flight transaction limit reached for delegated accounts", "", "gapped-nonce tx from delegated accounts"}
 	_, fake, table := withFakeGeth(t, func(method, _ string) string {
 		if method != "eth_sendRawTransaction" || len(refusals) == 0 {
@@ -74,6 +75,7 @@ func TestNewAccountWaitsForItsPreviousTransaction(t *testing.T) {
 }
 
 func TestNodeTakesTheNextFreeNonce(t *testing.T) {
+	t.Parallel()
 	isTaken := false
 	_, fake, table := withFakeGeth(t, func(method, _ string) string {
 		if method == "eth_sendRawTransaction" && isTaken {
@@ -106,6 +108,7 @@ func TestNodeTakesTheNextFreeNonce(t *testing.T) {
 }
 
 func TestPayloadIsNotDeliveredForARefusedTransaction(t *testing.T) {
+	t.Parallel()
 	var roles atomic.Int32 // the outbox also asks in the background
 	o, _, _ := withFakeGeth(t, func(method, _ string) string {
 		return map[string]string{"eth_call": fmt.Sprintf(`"result":"0x%0130x"`, roles.Load()), "eth_getBalance": `"result":"0x0"`}[method]
@@ -130,6 +133,7 @@ func TestPayloadIsNotDeliveredForARefusedTransaction(t *testing.T) {
 }
 
 func TestPasswordsAndResendingPassTheChecks(t *testing.T) {
+	t.Parallel()
 	// The account has no role. The outbox asks for roles only at the end of the test.
 	o, fake, table := withFakeGeth(t, func(method, _ string) string {
 		return map[string]string{"eth_call": `"result":"0x` + strings.Repeat("00", 65) + `"`}[method]
@@ -161,6 +165,7 @@ func TestPasswordsAndResendingPassTheChecks(t *testing.T) {
 }
 
 func TestBlobTransactionsAreRefused(t *testing.T) {
+	t.Parallel()
 	_, fake, table := withFakeGeth(t, func(string, string) string { return "" })
 	port := rpctest.Serve(t, rpctest.Config(table))
 	for params, isBlob := range map[string]bool{`[ "0x03f8"]`: true, `["0X03F8"]`: true, `["0x02f8"]`: false, `[3]`: false, `null`: false} {
@@ -176,6 +181,7 @@ func TestBlobTransactionsAreRefused(t *testing.T) {
 }
 
 func TestPayloadOnItsWayDelaysNoOtherTransactionOfTheAccount(t *testing.T) {
+	t.Parallel()
 	o, fake, _ := withFakeGeth(t, func(method, _ string) string {
 		return map[string]string{"eth_getBalance": `"result":"0xffffffffffffffffff"`}[method]
 	})

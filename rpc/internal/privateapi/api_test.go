@@ -345,7 +345,7 @@ func TestPrivateRequestsOverWebSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	conn.SetReadDeadline(time.Now().Add(10 * time.Second))
+	conn.SetReadDeadline(time.Now().Add(rpctest.Patience))
 	toContract := fmt.Sprintf(`{"jsonrpc":"2.0","id":3,"method":"eth_call","params":[{"to":"%v"}]}`, contract)
 	for _, tc := range []struct{ message, response string }{
 		{`{"jsonrpc":"2.0","id":1,"method":"eth_sendTransaction","params":` + transaction(privately) + "}", markerTx.Hex()},

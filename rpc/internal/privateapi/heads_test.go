@@ -92,7 +92,7 @@ func TestNewHeadWaitsForItsPrivateEvents(t *testing.T) {
 	x.logs = []*types.Log{{Address: contract, BlockNumber: 10}}
 	ws := rpctest.Dial(t, port.URL+groupPath)
 	ws.Send(rpctest.Request(1, "eth_subscribe", `["newHeads"]`))
-	fake.Notify(gjson.Parse(blockWith("0xa", nil)).Value(), time.Second)
+	fake.Notify(gjson.Parse(blockWith("0xa", nil)).Value())
 	time.AfterFunc(5*executionTimeout, func() { x.run(10) })
 	text, want := ws.Read(), bloomOf(x.logs)
 	if x.Block() != 10 || gjson.Get(text, "params.result.logsBloom").Str != hexutil.Encode(want[:]) {

@@ -164,7 +164,7 @@ func TestPublicLogsContinueWhileExecutorIsStuck(t *testing.T) {
 	rpctest.Call(t, port, "eth_newFilter", `[{}]`)
 
 	head.Store(9)
-	fake.Notify("head", time.Minute)
+	fake.Notify("head")
 	if text := ws.Read(); gjson.Get(text, "params.result.blockNumber").Str != "0x9" {
 		t.Error(text)
 	}
@@ -192,7 +192,7 @@ func TestSubscriptionKeepsToItsRange(t *testing.T) {
 	ws := rpctest.Dial(t, port.URL)
 	ws.Send(rpctest.Request(1, "eth_subscribe", `["logs",{"fromBlock":"0x5","toBlock":"0x8"}]`))
 	head.Store(9)
-	fake.Notify("head", time.Minute)
+	fake.Notify("head")
 	if text := ws.Read(); gjson.Get(text, "params.result.blockNumber").Str != "0x8" {
 		t.Error(text)
 	}

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +14,9 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
+
+// NoResponse is the result of a request that geth is busy with until the test ends. Its whole message gets no response.
+const NoResponse = "no response"
 
 // FakeGeth serves a unix socket. It responds to a request with the method's name, and to eth_large with a long text.
 type FakeGeth struct {
@@ -30,13 +31,7 @@ type FakeGeth struct {
 
 // StartGeth starts a fake geth in a temporary directory.
 func StartGeth(t *testing.T) *FakeGeth {
-	// A socket's path is limited to 107 bytes, and t.TempDir contains the test's name.
-	dir, err := os.MkdirTemp("", "geth")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return StartGethAt(t, filepath.Join(dir, "geth.ipc"))
+	return StartGethAt(t, SocketPath(t, "geth.ipc"))
 }
 
 // StartGethAt starts a fake geth on the socket at path.
@@ -85,12 +80,12 @@ func (g *FakeGeth) ParamsOf(method string) (params []string) {
 	return params
 }
 
-// Notify sends an event to all subscribers. Like geth, it gives up a write after the timeout and keeps the connection.
-func (g *FakeGeth) Notify(event any, timeout time.Duration) {
+// Notify sends an event to all subscribers. Like geth, it gives up a write after a while and keeps the connection.
+func (g *FakeGeth) Notify(event any) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for conn, id := range g.subscribers {
-		conn.SetWriteDeadline(time.Now().Add(timeout))
+		conn.SetWriteDeadline(time.Now().Add(Patience))
 		conn.Write(jsonrpc.Notification("eth_subscription", id, event))
 	}
 }
@@ -128,10 +123,12 @@ func (g *FakeGeth) serve(conn net.Conn) {
 		for i, req := range reqs {
 			responses[i] = g.respond(conn, req)
 		}
-		if isBatch {
-			responses[0] = jsonrpc.Join(responses)
+		if !slices.ContainsFunc(responses, func(response []byte) bool { return string(response) == NoResponse }) {
+			if isBatch {
+				responses[0] = jsonrpc.Join(responses)
+			}
+			conn.Write(responses[0])
 		}
-		conn.Write(responses[0])
 		g.mu.Unlock()
 	}
 }
@@ -142,7 +139,9 @@ func (g *FakeGeth) respond(conn net.Conn, req *jsonrpc.Request) []byte {
 		return nil
 	}
 	if g.Results != nil {
-		if outcome := g.Results(req.Method, string(req.Params)); outcome != "" {
+		if outcome := g.Results(req.Method, string(req.Params)); outcome == NoResponse {
+			return []byte(NoResponse)
+		} else if outcome != "" {
 			return fmt.Appendf(nil, `{"jsonrpc":"2.0","id":%s,%s}`+"\n", req.ID, outcome)
 		}
 	}

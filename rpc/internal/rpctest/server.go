@@ -88,7 +88,7 @@ func Dial(t *testing.T, url string) *WebSocket {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	conn.SetReadDeadline(time.Now().Add(time.Minute))
+	conn.SetReadDeadline(time.Now().Add(Patience))
 	return &WebSocket{conn, t}
 }
 

@@ -21,6 +21,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
@@ -201,10 +202,11 @@ func TestTokensOfIdentityProvider(t *testing.T) {
 	}))
 	defer provider.Close()
 	n := newKeyedNode(t)
-	n.config.Auth.Tokens = auth.NewTokenVerifier(auth.Provider{
+	settings := auth.Provider{
 		Issuer: "https://id.example", KeySetURL: provider.URL, Audience: "bank/node1", AudienceClaim: "aud",
 		ScopeClaims: []string{"scope", "scp"}, ScopePrefix: "quorumkit:",
-	})
+	}
+	n.config.Auth.Tokens = auth.NewTokenVerifier(settings)
 	url := rpctest.Serve(t, n.config).URL
 
 	token := func(algorithm jose.SignatureAlgorithm, key any, keyID string, changes map[string]any) string {
@@ -240,10 +242,49 @@ func TestTokensOfIdentityProvider(t *testing.T) {
 	if fetches.Load() > 2 {
 		t.Error("fetches of the provider's keys:", fetches.Load())
 	}
-	ws := rpctest.Dial(t, url+"?key="+with("exp", time.Now().Add(4*time.Second).Unix()))
-	if _, _, err := ws.ReadMessage(); err == nil || os.IsTimeout(err) {
-		t.Error("the connection outlived its token:", err)
+
+	// With a virtual clock, the token cannot expire before the connection is open.
+	synctest.Test(t, func(t *testing.T) {
+		config, expiry := n.config, time.Now().Add(4*time.Second)
+		config.Auth = &auth.Authenticator{Keys: n.config.Auth.Keys, Tokens: auth.NewTokenVerifier(settings)}
+		ws := dialInMemory(t, config, "?key="+with("exp", expiry.Unix()))
+		if _, _, err := ws.ReadMessage(); err == nil || !time.Now().Equal(expiry) {
+			t.Errorf("the connection ended %v after its token: %v", time.Since(expiry), err)
+		}
+	})
+}
+
+// pipeListener accepts the connections that are put into it.
+type pipeListener chan net.Conn
+
+func (l pipeListener) Accept() (net.Conn, error) {
+	if conn, ok := <-l; ok {
+		return conn, nil
 	}
+	return nil, net.ErrClosed
+}
+
+func (l pipeListener) Close() error   { close(l); return nil }
+func (l pipeListener) Addr() net.Addr { return new(net.TCPAddr) }
+
+// dialInMemory starts a server and opens a WebSocket to it. It uses no socket, as waiting on one would stop a virtual clock.
+func dialInMemory(t *testing.T, config server.Config, query string) *websocket.Conn {
+	s, listener := server.New(config), make(pipeListener)
+	s.Open()
+	httpServer := s.Start(listener)
+	t.Cleanup(func() { httpServer.Close() })
+	dialer := websocket.Dialer{NetDial: func(string, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		listener <- far
+		return near, nil
+	}}
+	conn, _, err := dialer.Dial("ws://localhost/"+query, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	conn.SetReadDeadline(time.Now().Add(rpctest.Patience))
+	return conn
 }
 
 // writeCertificate writes a new self-signed certificate for 127.0.0.1, and returns a client that trusts only it.

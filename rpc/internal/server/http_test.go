@@ -35,9 +35,7 @@ func TestHTTP(t *testing.T) {
 		t.Error(text)
 	}
 	// The server does not wait until geth has read a notification.
-	for deadline := time.Now().Add(time.Minute); !strings.Contains(fake.Methods(), "eth_b") && time.Now().Before(deadline); {
-		time.Sleep(time.Millisecond)
-	}
+	rpctest.Eventually(func() bool { return strings.Contains(fake.Methods(), "eth_b") })
 	if got := fake.Methods(); !strings.Contains(got, "eth_b") || strings.Contains(got, "send") || strings.Contains(got, "subscribe") {
 		t.Error(got)
 	}

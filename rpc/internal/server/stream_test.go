@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -35,7 +34,7 @@ func TestWebSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	conn.SetReadDeadline(time.Now().Add(10 * time.Second))
+	conn.SetReadDeadline(time.Now().Add(rpctest.Patience))
 	for _, tc := range []struct{ message, response string }{
 		{rpctest.Request(1, "eth_subscribe", "[]"), `"result":"0x`},
 		{privateRequest, "nothing was sent"},
@@ -54,7 +53,7 @@ func TestWebSocket(t *testing.T) {
 
 func TestUnixSocket(t *testing.T) {
 	fake := rpctest.StartGeth(t)
-	path := filepath.Join(t.TempDir(), "owner.ipc")
+	path := rpctest.SocketPath(t, "owner.ipc")
 	listener, err := server.ListenUnix(path)
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +64,7 @@ func TestUnixSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(10 * time.Second))
+	conn.SetDeadline(time.Now().Add(rpctest.Patience))
 	responses := bufio.NewReader(conn)
 	for _, tc := range []struct{ message, response string }{
 		{rpctest.Request(1, "admin_peers", "[]"), `"result":"admin_peers"`},
@@ -91,7 +90,7 @@ func TestPausedClientGetsEveryEvent(t *testing.T) {
 	// The events exceed all socket buffers, so a write would time out if the server waited for the client.
 	padding := strings.Repeat("x", 100_000)
 	for i := range 200 {
-		fake.Notify([]any{i, padding}, 5*time.Second)
+		fake.Notify([]any{i, padding})
 	}
 	for i := range 200 {
 		if text := ws.Read(); !json.Valid([]byte(text)) || gjson.Get(text, "params.result.0").Int() != int64(i) {
@@ -104,12 +103,12 @@ func TestConnectionClosesIfEventsAreLost(t *testing.T) {
 	for name, lose := range map[string]func(*rpctest.FakeGeth){
 		"truncated by geth": func(fake *rpctest.FakeGeth) {
 			fake.WriteRaw(`{"jsonrpc":"2.0","method":"eth_subscription","params":{"res`)
-			fake.Notify("next", time.Second)
+			fake.Notify("next")
 		},
 		"backlog too large": func(fake *rpctest.FakeGeth) {
 			event := json.RawMessage(`"` + strings.Repeat("x", 1<<20) + `"`)
 			for i := 0; i < 2*subscription.MaxBacklog>>20 && fake.NumSubscribers() > 0; i++ {
-				fake.Notify(event, time.Minute)
+				fake.Notify(event)
 			}
 		},
 	} {
@@ -139,7 +138,7 @@ func TestSubscriptionsInBatch(t *testing.T) {
 	table := methods.NewTable(geth.NewClient(fake.Path), false)
 	table.Add("eth_emit", methods.Method{Route: func(*jsonrpc.Request) (methods.Handler, error) {
 		return func(context.Context) (any, error) {
-			fake.Notify("early", time.Minute)
+			fake.Notify("early")
 			time.Sleep(50 * time.Millisecond)
 			return true, nil
 		}, nil
@@ -157,9 +156,7 @@ func TestSubscriptionsInBatch(t *testing.T) {
 	if response := ws.Send("[" + rpctest.Request(3, "eth_unsubscribe", `["`+id+`"]`) + "]"); !gjson.Get(response, "0.result").Bool() {
 		t.Error(response)
 	}
-	for deadline := time.Now().Add(time.Minute); fake.NumSubscribers() > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("geth still has the subscription")
-		}
+	if !rpctest.Eventually(func() bool { return fake.NumSubscribers() == 0 }) {
+		t.Fatal("geth still has the subscription")
 	}
 }
