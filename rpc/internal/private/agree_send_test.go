@@ -9,6 +9,7 @@ import (
 )
 
 func TestStartSendsAllDigestsOnlyIfTheManagerMayLackSome(t *testing.T) {
+	t.Parallel()
 	n, store := newNetwork(t, "A", "B"), t.TempDir()
 	manager := n.managers["A"]
 	count := func(number *int) int {
@@ -72,6 +73,7 @@ func (n *network) awaitSent(x *Node, party string) int {
 }
 
 func TestAllDigestsAreSentAgainIfTheManagerAloneLosesItsStore(t *testing.T) {
+	t.Parallel()
 	n, a, b, _, contract := contractOfAAndB(t, 0)
 	n.awaitSent(a, "A")
 	n.Lock()
@@ -85,6 +87,7 @@ func TestAllDigestsAreSentAgainIfTheManagerAloneLosesItsStore(t *testing.T) {
 }
 
 func TestUndoingBlocksSendsOnlyTheDigestsThatTheyChanged(t *testing.T) {
+	t.Parallel()
 	n, a, b, _, _ := contractOfAAndB(t, 0)
 	_, later := n.private(a, 0, nil, box, "B")
 	block := n.commit(a, b)
@@ -111,6 +114,7 @@ func (m *fakeManager) has(contract common.Address) bool {
 }
 
 func TestContractsComeInPages(t *testing.T) {
+	t.Parallel()
 	n, a, _, _, _ := contractOfAAndB(t, 0)
 	n.private(a, 0, nil, box, "B")
 	n.private(a, 0, nil, box, "B")

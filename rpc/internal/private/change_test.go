@@ -86,6 +86,7 @@ func (n *network) wantContract(x *Node, address common.Address, state string, pa
 }
 
 func TestMemberMustApproveItsRemoval(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	nodes := n.nodes("A", "B", "C")
 	a, b, c := nodes["A"], nodes["B"], nodes["C"]
@@ -132,6 +133,7 @@ func TestMemberMustApproveItsRemoval(t *testing.T) {
 }
 
 func TestMemberCannotBeDeclaredAbsent(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b := n.running("A"), n.running("B")
 	_, contract := n.private(a, 0, nil, box, abc...)
@@ -144,6 +146,7 @@ func TestMemberCannotBeDeclaredAbsent(t *testing.T) {
 }
 
 func TestSignedProposalIsCheckedLikeAnyOther(t *testing.T) {
+	t.Parallel()
 	n, a, _, _, contract := contractOfAAndB(t, version2)
 	n.edit("B", hasLeft, a)
 	plan, err := a.PlanChange(t.Context(), removing("B", contract))
@@ -166,6 +169,7 @@ func TestSignedProposalIsCheckedLikeAnyOther(t *testing.T) {
 }
 
 func TestPartiesObjectToBeingRemovedAsAbsent(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	nodes := n.nodes("B", "C")
 	a, b, c := n.running("A"), nodes["B"], nodes["C"]
@@ -186,6 +190,7 @@ func TestPartiesObjectToBeingRemovedAsAbsent(t *testing.T) {
 }
 
 func TestDepartedPartiesAreRemovedAndReplaced(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C", "D")
 	nodes := n.nodes("A", "D")
 	a, d := nodes["A"], nodes["D"]
@@ -230,6 +235,7 @@ func TestDepartedPartiesAreRemovedAndReplaced(t *testing.T) {
 }
 
 func TestLastPartyRemovesDepartedPartyAlone(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box, "B")
@@ -243,6 +249,7 @@ func TestLastPartyRemovesDepartedPartyAlone(t *testing.T) {
 }
 
 func TestOnlyPartyHandsContractToSuccessor(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	nodes := n.nodes("A", "B")
 	_, contract := n.private(nodes["A"], 0, nil, box)
@@ -254,6 +261,7 @@ func TestOnlyPartyHandsContractToSuccessor(t *testing.T) {
 }
 
 func TestMandatoryPartyCanOnlyBeReplaced(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	nodes := n.nodes("A", "B", "C")
 	a, b, c := nodes["A"], nodes["B"], nodes["C"]
@@ -279,6 +287,7 @@ func TestMandatoryPartyCanOnlyBeReplaced(t *testing.T) {
 }
 
 func TestOvertakenChangeIsVoidForAllVoters(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	_, first := n.private(a, 0, nil, box)
@@ -299,6 +308,7 @@ func TestOvertakenChangeIsVoidForAllVoters(t *testing.T) {
 }
 
 func TestChangeWarnsOfLinkedContractsAndKeepsThePast(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	nodes := n.nodes("A", "B")
 	a, b := nodes["A"], nodes["B"]
@@ -331,6 +341,7 @@ func TestChangeWarnsOfLinkedContractsAndKeepsThePast(t *testing.T) {
 }
 
 func TestHandoverEndsWhenSilentWitnessLeaves(t *testing.T) {
+	t.Parallel()
 	n, a, b, c, contract := contractOfAAndB(t, version3)
 	address, _ := n.propose(a, adding("C", contract))
 	n.commit(a, b, c)
@@ -352,6 +363,7 @@ func TestHandoverEndsWhenSilentWitnessLeaves(t *testing.T) {
 }
 
 func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
+	t.Parallel()
 	n, a, b, c, contract := contractOfAAndB(t, version1)
 	n.set(a, 0, contract, 1, 11, "B")
 	extension := n.ask(a, 0, contract, "C", 2)
@@ -368,6 +380,7 @@ func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
 }
 
 func TestCallAtOldPrivateURLNamesTheNewOne(t *testing.T) {
+	t.Parallel()
 	n, a, b, c, contract := contractOfAAndB(t, version3)
 	nodes := map[string]*Node{"A": a, "B": b, "C": c}
 	call := func() error {

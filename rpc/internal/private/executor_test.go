@@ -39,6 +39,7 @@ func creationOf(code ...vm.OpCode) []byte {
 func word(n uint64) []byte { return common.LeftPadBytes(number(n), 32) }
 
 func TestOnlyPartiesHaveContract(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	created, contract := n.private(a, 0, nil, box, "B")
@@ -75,6 +76,7 @@ func TestOnlyPartiesHaveContract(t *testing.T) {
 
 // One contract sees the same block, publicly and privately.
 func TestBlockContextEqualsPublic(t *testing.T) {
+	t.Parallel()
 	probes := []vm.OpCode{
 		vm.COINBASE, vm.TIMESTAMP, vm.NUMBER, vm.PREVRANDAO, vm.GASLIMIT, vm.CHAINID, vm.BASEFEE, vm.BLOBBASEFEE, vm.ORIGIN,
 		vm.CALLER, vm.CALLVALUE,
@@ -129,6 +131,7 @@ func opcodes(code []byte) []vm.OpCode {
 }
 
 func TestFailedTransactionsHaveReason(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	public := crypto.CreateAddress(n.account(1), 0)
@@ -165,6 +168,7 @@ func TestFailedTransactionsHaveReason(t *testing.T) {
 
 // One party keeps the others busy with endless loops. Other parties' transactions in the same block run all the same.
 func TestPrivateGasIsLimitedPerBlock(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, endless := n.private(a, 0, nil, creationOf(vm.JUMPDEST, vm.PUSH1, 0, vm.JUMP), "B")
@@ -191,6 +195,7 @@ func TestPrivateGasIsLimitedPerBlock(t *testing.T) {
 
 // A marker with another sender or nonce than its payload changes nothing, and its receipt says so.
 func TestCopiedMarkersDoNothing(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
@@ -214,6 +219,7 @@ func TestCopiedMarkersDoNothing(t *testing.T) {
 }
 
 func TestStoredPayloadRuns(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	n.managers["A"].always = []string{"C"}
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
@@ -248,6 +254,7 @@ func TestStoredPayloadRuns(t *testing.T) {
 
 // A call creates the contract, in a block without another creation.
 func TestFactoryChildHasSameParties(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, factory := n.private(a, 0, nil, creationOf(opcodes(program.New().Create2(box, 7).Bytes())...), "B")
@@ -268,6 +275,7 @@ func TestFactoryChildHasSameParties(t *testing.T) {
 }
 
 func TestSubscribersGetPublicBlocks(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	n.commit(a)

@@ -46,7 +46,10 @@ func (n *network) has(x *Node, contract common.Address) func() bool {
 	}
 }
 
-func TestExtensionNeedsAllApprovals(t *testing.T) { inBothVersions(t, testExtensionNeedsAllApprovals) }
+func TestExtensionNeedsAllApprovals(t *testing.T) {
+	t.Parallel()
+	inBothVersions(t, testExtensionNeedsAllApprovals)
+}
 
 func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 	n := newNetwork(t, "A", "B", "C")
@@ -134,6 +137,7 @@ func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 }
 
 func TestDeclinedExtensionChangesNothing(t *testing.T) {
+	t.Parallel()
 	inBothVersions(t, testDeclinedExtensionChangesNothing)
 }
 
@@ -184,6 +188,7 @@ func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
 
 // Two parties ask in the same block. The first request counts; the other new party can only dismiss its own.
 func TestConcurrentExtensionsInVersion1(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C", "D")
 	n.managers["C"].version, n.managers["D"].version = version1, version1
 	a, b, c, d := n.running("A"), n.running("B"), n.running("C"), n.running("D")
@@ -213,7 +218,10 @@ func TestConcurrentExtensionsInVersion1(t *testing.T) {
 }
 
 // The state that a new party gets must be the one that all parties have stated.
-func TestForgedStateIsRejected(t *testing.T) { inBothVersions(t, testForgedStateIsRejected) }
+func TestForgedStateIsRejected(t *testing.T) {
+	t.Parallel()
+	inBothVersions(t, testForgedStateIsRejected)
+}
 
 func testForgedStateIsRejected(t *testing.T, version int) {
 	n, a, b, c, contract := contractOfAAndB(t, version)

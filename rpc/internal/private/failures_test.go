@@ -26,6 +26,7 @@ func (n *network) set(x *Node, account int, contract common.Address, slot, value
 }
 
 func TestManagerFailureHoldsBackPrivateBlocks(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
@@ -53,6 +54,7 @@ func TestManagerFailureHoldsBackPrivateBlocks(t *testing.T) {
 }
 
 func TestPausedManagerHoldsBackNoPublicBlock(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	n.commit(a)
@@ -66,6 +68,7 @@ func TestPausedManagerHoldsBackNoPublicBlock(t *testing.T) {
 
 // B misses a payload at first. Its state differs, so the contract stops at both; once B has the payload, all is well.
 func TestLatePayloadHealsContract(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, contract := n.private(a, 0, nil, box, "B")
@@ -122,6 +125,7 @@ func (n *network) deliver(from, to string) {
 
 // B is named as a party of a contract, and does not get it.
 func TestWithheldContractIsNoticed(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	n.managers["A"].withheld = []string{"B"}
@@ -143,6 +147,7 @@ func TestWithheldContractIsNoticed(t *testing.T) {
 
 // B hears of more contracts than it has room for before it has run their block. C names contracts that never come to be.
 func TestWithheldContractIsNoticedAmongManyUnknown(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a := n.running("A")
 	for range 2 * maxUnknownContracts {
@@ -182,6 +187,7 @@ func TestWithheldContractIsNoticedAmongManyUnknown(t *testing.T) {
 
 // A transaction that a fork of the chain has in another block runs again there.
 func TestReorgRunsTransactionsAgain(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
@@ -209,6 +215,7 @@ func TestReorgRunsTransactionsAgain(t *testing.T) {
 }
 
 func TestStatusKeepsFatalError(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.node("A", t.TempDir())
 	defer a.Close()
@@ -222,6 +229,7 @@ func TestStatusKeepsFatalError(t *testing.T) {
 }
 
 func TestReceiptCacheIsClearedByRerun(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	n.managers["A"].withheld = []string{"B"}

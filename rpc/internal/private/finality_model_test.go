@@ -266,9 +266,7 @@ func (c *consortium) createBoxes() {
 }
 
 func (c *consortium) live(rounds int) {
-	wait := recoveryWait
-	recoveryWait = 20 * time.Millisecond // senders refuse at once
-	c.Cleanup(func() { recoveryWait = wait })
+	c.setRecoveryWait(20 * time.Millisecond) // senders refuse at once
 	for range rounds {
 		for range 1 + c.IntN(4) {
 			c.step()
@@ -285,13 +283,13 @@ func (c *consortium) heal() {
 	for party, lost := range c.everHad {
 		c.edit(party, func(m *fakeManager) { (&fakeManager{payloads: lost}).offerTo(m) })
 	}
-	c.Cleanup(func() {
+	defer func() { // before the cleanup, which closes the stores
 		for party, x := range c.nodes {
 			if c.Failed() {
 				c.Logf("%s: %+v", party, x.Status())
 			}
 		}
-	})
+	}()
 	c.until("nothing waits", func() bool {
 		for _, from := range allParties {
 			for _, to := range allParties {
@@ -302,7 +300,7 @@ func (c *consortium) heal() {
 			return len(x.changeTasks()) > 0 || len(x.currentHolds()) > 0 || !c.isComplete(x)
 		})
 	})
-	c.rebuild("A")
+	c.untilFree(c.rebuild("A")) // steps that waited for later votes run only after the last block
 	for block := range c.commit(c.all()...) {
 		if refusals := c.observe(block + 1); refusals > 0 {
 			c.Fatalf("%d refusals for block %d", refusals, block+1)
@@ -328,8 +326,10 @@ func (c *consortium) heal() {
 }
 
 func TestServedResultsNeverChange(t *testing.T) {
+	t.Parallel()
 	for _, isUpgraded := range []bool{false, true} {
 		t.Run(fmt.Sprint("upgraded=", isUpgraded), func(t *testing.T) {
+			t.Parallel()
 			c := newConsortium(newNetwork(t, allParties...), seed())
 			if isUpgraded {
 				c.createBoxes()
@@ -382,6 +382,7 @@ func (n *network) untilFinal(executors ...*Node) {
 
 // The same life shows that the model can fail.
 func TestServedResultsChangeWithoutTags(t *testing.T) {
+	t.Parallel()
 	c := newConsortium(newNetwork(t, allParties...), 2026)
 	c.createBoxes()
 	if c.live(80); len(c.changed) == 0 {

@@ -64,6 +64,7 @@ func (n *network) void(executors ...*Node) {
 }
 
 func TestMissingPayloadHoldsOnlyItsGroupAndComesFromAnyParty(t *testing.T) {
+	t.Parallel()
 	c, a, b, d := finalBoxes(t)
 	account := c.account(0)
 	c.edit("D", func(m *fakeManager) { m.account = &account }, a)
@@ -95,6 +96,7 @@ func TestMissingPayloadHoldsOnlyItsGroupAndComesFromAnyParty(t *testing.T) {
 }
 
 func TestTransactionWaitsOnlyForTheWiderGroupThatItReads(t *testing.T) {
+	t.Parallel()
 	c, a, b, _ := finalBoxes(t)
 	c.withheldWrite(c.contracts[0])
 	c.private(a, 0, nil, summing(c.contracts[0], c.contracts[2], 1), "B")
@@ -108,6 +110,7 @@ func TestTransactionWaitsOnlyForTheWiderGroupThatItReads(t *testing.T) {
 }
 
 func TestNodeWithOnlyItsKeyKnowsWhatItLacks(t *testing.T) {
+	t.Parallel()
 	c, a, _, _ := finalBoxes(t)
 	failed, _ := c.private(a, 0, nil, []byte{byte(vm.INVALID)}, "B")
 	b := c.restore("B")
@@ -122,6 +125,7 @@ func TestNodeWithOnlyItsKeyKnowsWhatItLacks(t *testing.T) {
 }
 
 func TestPartiesVoidWhatADeniedPartyWithholdsAndRemoveIt(t *testing.T) {
+	t.Parallel()
 	c, a, b, d := finalBoxes(t)
 	contract := c.contracts[1]
 	marker := c.withheldWrite(contract)
@@ -152,6 +156,7 @@ func TestPartiesVoidWhatADeniedPartyWithholdsAndRemoveIt(t *testing.T) {
 }
 
 func TestVoteIsWithdrawnIfThePayloadArrives(t *testing.T) {
+	t.Parallel()
 	c, a, b, _ := finalBoxes(t)
 	c.withheldWrite(c.contracts[1])
 	c.commit(c.all()...)
@@ -165,6 +170,7 @@ func TestVoteIsWithdrawnIfThePayloadArrives(t *testing.T) {
 }
 
 func TestOnePartyCanNeitherVoidNorErase(t *testing.T) {
+	t.Parallel()
 	c, a, b, d := finalBoxes(t)
 	settled := c.set(a, 0, c.contracts[1], 0, 7, abd...)
 	block := c.commit(c.all()...)
@@ -185,6 +191,7 @@ func TestOnePartyCanNeitherVoidNorErase(t *testing.T) {
 }
 
 func TestOutsiderCannotHoldAGroup(t *testing.T) {
+	t.Parallel()
 	c, a, b, d := finalBoxes(t)
 	payload, err := a.deliverNow(t.Context(), &Transaction{From: c.account(0), Nonce: 99, Data: box}, "", ab)
 	if err != nil {
@@ -200,6 +207,7 @@ func TestOutsiderCannotHoldAGroup(t *testing.T) {
 }
 
 func TestLatePayloadWithoutATagIsALastingIncident(t *testing.T) {
+	t.Parallel()
 	c := newConsortium(newNetwork(t, allParties...), 0)
 	c.createBoxes()
 	marker := c.plant(c.contracts[1], abd)
@@ -226,6 +234,7 @@ func TestLatePayloadWithoutATagIsALastingIncident(t *testing.T) {
 }
 
 func TestContractWithoutTheRegulatorIsAnIncident(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "R").upgrade()
 	n.managers["A"].always = []string{"R"}
 	a, b, r := n.running("A"), n.running("B"), n.running("R")
@@ -239,6 +248,7 @@ func TestContractWithoutTheRegulatorIsAnIncident(t *testing.T) {
 }
 
 func TestGroupThatReadsAWiderOneWaitsForItsUpgrade(t *testing.T) {
+	t.Parallel()
 	n, a, b, c, _ := contractOfAAndB(t, version3)
 	_, shared := n.private(a, 0, nil, box, "B", "C")
 	n.private(a, 0, nil, creationOf(vm.PUSH0, vm.EXTCODESIZE), "B")
@@ -269,6 +279,7 @@ func (n *network) stored(party string, to *common.Address, data []byte) *types.T
 }
 
 func TestStoredTransactionCountsOnlyWithItsAnnouncement(t *testing.T) {
+	t.Parallel()
 	c, a, _, d := finalBoxes(t)
 	contract := c.contracts[1]
 	send := func(value, claimed uint64) common.Hash {
@@ -295,6 +306,7 @@ func TestStoredTransactionCountsOnlyWithItsAnnouncement(t *testing.T) {
 }
 
 func TestFinalGroupKeepsItsChainIDAndLogIndexesThroughChanges(t *testing.T) {
+	t.Parallel()
 	c, _, b, d := finalBoxes(t)
 	contract, parties := c.contracts[3], []string{"B", "C", "D"}
 	raw, _ := c.signFor(modelGroups[3], c.founded(modelGroups[3]).FirstNonce, &contract, append(word(0), word(5)...))
@@ -319,6 +331,7 @@ func TestFinalGroupKeepsItsChainIDAndLogIndexesThroughChanges(t *testing.T) {
 }
 
 func TestContractsWithoutTagsBecomeFinalWhenADepartedPartyIsRemoved(t *testing.T) {
+	t.Parallel()
 	c := newConsortium(newNetwork(t, allParties...), 0)
 	c.createBoxes()
 	a, b, contract := c.nodes["A"], c.nodes["B"], c.contracts[1]
@@ -339,6 +352,7 @@ func TestContractsWithoutTagsBecomeFinalWhenADepartedPartyIsRemoved(t *testing.T
 }
 
 func TestAbsentPartyLearnsOfItsRemovalAndCanObject(t *testing.T) {
+	t.Parallel()
 	c, a, b, d := finalBoxes(t)
 	contract := c.contracts[1]
 	c.edit("D", hasLeft, a, b)
@@ -360,6 +374,7 @@ func TestAbsentPartyLearnsOfItsRemovalAndCanObject(t *testing.T) {
 }
 
 func TestHandedOverStateOutlastsALaterVoid(t *testing.T) {
+	t.Parallel()
 	c, a, b, d := finalBoxes(t)
 	_, contract := c.private(a, 0, nil, box, "B")
 	c.untilFree(a, b, d)
@@ -400,6 +415,7 @@ func beforeNewKeys(t *testing.T, later ...string) (n *network, b *Node, contract
 }
 
 func TestOutdatedCopyDoesNotStopAContractThatIsHandedBack(t *testing.T) {
+	t.Parallel()
 	n, b, contract := beforeNewKeys(t, "L", "N")
 	lost := n.running("L")
 	n.edit("A", hasLeft, b, lost)
@@ -421,6 +437,7 @@ func TestOutdatedCopyDoesNotStopAContractThatIsHandedBack(t *testing.T) {
 }
 
 func TestImportIsFinalAndSurvivesARebuild(t *testing.T) {
+	t.Parallel()
 	c, a, b, _ := finalBoxes(t)
 	contract := common.Address{1}
 	for _, x := range []*Node{a, b} {
@@ -436,6 +453,7 @@ func TestImportIsFinalAndSurvivesARebuild(t *testing.T) {
 }
 
 func TestNewKeyTakesOverFinalContractsAndTheOldOneCannotVoidThem(t *testing.T) {
+	t.Parallel()
 	n, b, contract := beforeNewKeys(t, "N")
 	x := n.rotate("A", "N", b)
 	n.change(map[string]*Node{"A": x, "N": x, "B": b}, "A", replacing("A", "N", contract))
@@ -452,6 +470,7 @@ func TestNewKeyTakesOverFinalContractsAndTheOldOneCannotVoidThem(t *testing.T) {
 }
 
 func TestNodeIsAskedToVoidInAGroupOfItsFormerKey(t *testing.T) {
+	t.Parallel()
 	n, b, _ := beforeNewKeys(t, "N")
 	hash, secret := make([]byte, tm.HashBytes), b.ledger.registry.standing(partiesHash(ab)).key
 	lost := n.public(1, &MarkerAddress, secret.tagged(hash, markerInput(hash, n.account(1), 0))).Hash()
@@ -466,9 +485,15 @@ func TestNodeIsAskedToVoidInAGroupOfItsFormerKey(t *testing.T) {
 }
 
 func TestUntaggedProposalCannotTouchAFinalContract(t *testing.T) {
+	t.Parallel()
 	c, a, _, d := finalBoxes(t)
 	contract := c.contracts[1]
 	c.edit("D", func(m *fakeManager) { c.managers["X"] = c.manager("X") })
+	c.until("A has compared its payloads with the new member", func() bool { // it refuses receipts meanwhile
+		a.agreement.rLockAll()
+		defer a.agreement.rUnlockAll()
+		return a.agreement.recovery.current["X"]
+	})
 	parties := []string{"A", "B", "D", "X"}
 	before := c.digests(a)[contract]
 	tx, _ := c.force(d, 0, Transaction{Data: ExtensionRequest(contract, "X", c.account(1)), Parties: parties, Version: version1})
@@ -493,6 +518,7 @@ func TestTagsAndDecisionsAreStable(t *testing.T) {
 }
 
 func TestNewGroupWithoutTagsIsServedOnlyOnceItIsFinal(t *testing.T) {
+	t.Parallel()
 	c, a, _, d := finalBoxes(t)
 	parties := []string{"A", "D"}
 	c.until("A knows that D has upgraded", func() bool { return a.mustBeFinal(parties) })

@@ -43,6 +43,7 @@ func write(slot, value uint64) []byte { return slices.Concat(word(slot), word(va
 var ab, abc = []string{"A", "B"}, []string{"A", "B", "C"}
 
 func TestCallToContractOfOtherPartiesFails(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	_, target := n.private(a, 0, nil, box, "B")
@@ -73,6 +74,7 @@ func TestCallToContractOfOtherPartiesFails(t *testing.T) {
 }
 
 func TestRevertAfterCodeCheckNamesTheAddress(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, target := n.private(a, 0, nil, box)
@@ -84,6 +86,7 @@ func TestRevertAfterCodeCheckNamesTheAddress(t *testing.T) {
 }
 
 func TestCallsToAccountsAndPrecompilesSucceed(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	n.public(1, &common.Address{1}, nil)
@@ -98,6 +101,7 @@ func TestCallsToAccountsAndPrecompilesSucceed(t *testing.T) {
 }
 
 func TestContractWithMorePartiesIsReadOnly(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	// All in one block, as a read must not depend on what has been committed.
@@ -123,6 +127,7 @@ func TestContractWithMorePartiesIsReadOnly(t *testing.T) {
 }
 
 func TestVersion1KeepsItsRules(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	n.managers["B"].version = version1
 	a, b := n.running("A"), n.running("B")
@@ -145,6 +150,7 @@ func TestVersion1KeepsItsRules(t *testing.T) {
 }
 
 func TestCreate2CollidesWhoeverHasTheChild(t *testing.T) {
+	t.Parallel()
 	inBothVersions(t, func(t *testing.T, created int) {
 		n := newNetwork(t, "A", "B", "C")
 		nodes := map[string]*Node{"A": n.running("A"), "B": n.running("B"), "C": n.running("C")}
@@ -179,6 +185,7 @@ func TestCreate2CollidesWhoeverHasTheChild(t *testing.T) {
 
 // CREATE3 with a helper that destroys itself, and so can be created again.
 func TestChildOfDestroyedCreatorCollides(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	nodes := map[string]*Node{"A": n.running("A"), "B": n.running("B")}
 	a, b := nodes["A"], nodes["B"]
@@ -200,6 +207,7 @@ func TestChildOfDestroyedCreatorCollides(t *testing.T) {
 }
 
 func TestCallThroughPublicContractSeesAllPrivateContracts(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box, "B")

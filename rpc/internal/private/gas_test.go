@@ -14,6 +14,7 @@ import (
 )
 
 func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testing.T) {
+	t.Parallel()
 	fork := uint64(time.Now().Add(time.Hour).Unix())
 	n := newForkingNetwork(t, &fork, "A")
 	a, own := n.running("A"), []string{"A"}

@@ -166,6 +166,7 @@ func (s served) ask(path, method, params string) gjson.Result {
 }
 
 func TestEveryPrivateMethodPassesTheGate(t *testing.T) {
+	t.Parallel()
 	for state := range refusals {
 		t.Run(state, func(t *testing.T) {
 			t.Parallel()
@@ -219,6 +220,7 @@ func isRight(state, path, method string, needs need, answer gjson.Result) bool {
 }
 
 func TestGroupsURLNumbersLogsInOrderWhateverOtherGroupsDo(t *testing.T) {
+	t.Parallel()
 	for _, state := range []string{"current", "other held"} {
 		s := serve(t, state)
 		for _, tc := range [][5]string{

@@ -69,6 +69,7 @@ func (n *network) wantWarnings(x *Node, request ChangeRequest, keeps bool, texts
 }
 
 func TestGroupKeepsItsChainIDAndNonces(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C", "D")
 	nodes := n.nodes("A", "B", "C", "D")
 	a, b, c, d := nodes["A"], nodes["B"], nodes["C"], nodes["D"]
@@ -108,6 +109,7 @@ func TestGroupKeepsItsChainIDAndNonces(t *testing.T) {
 }
 
 func TestChangeNamesTheContractsThatGetAnotherChainID(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	nodes := n.nodes("A", "B", "C")
 	a, b, c := nodes["A"], nodes["B"], nodes["C"]
@@ -135,6 +137,7 @@ func TestChangeNamesTheContractsThatGetAnotherChainID(t *testing.T) {
 }
 
 func TestProposalCannotTakeTheChainIDOfAnotherGroup(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	_, contract := n.private(a, 0, nil, box)
@@ -149,6 +152,7 @@ func TestProposalCannotTakeTheChainIDOfAnotherGroup(t *testing.T) {
 }
 
 func TestObjectionBringsTheGroupBack(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	n.commit(a, b)
@@ -166,6 +170,7 @@ func TestObjectionBringsTheGroupBack(t *testing.T) {
 // TestRandomChangesKeepGroupsApart moves all or some contracts of random groups. After each step, every set of parties is sent
 // some of the transactions that have run before, and none may run again.
 func TestRandomChangesKeepGroupsApart(t *testing.T) {
+	t.Parallel()
 	n, chance := newNetwork(t, abc...), rand.New(rand.NewPCG(seed(), 0))
 	nodes := n.nodes(abc...)
 	all := slices.Collect(maps.Values(nodes))

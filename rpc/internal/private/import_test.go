@@ -24,6 +24,7 @@ func (n *network) stageBox(x *Node, contract common.Address, value uint64, parti
 }
 
 func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	nodes := n.nodes("A", "B", "C")
 	a, b, c := nodes["A"], nodes["B"], nodes["C"]
@@ -72,6 +73,7 @@ func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
 }
 
 func TestSinglePartyImports(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	nodes := n.nodes("A")
 	n.commit(nodes["A"])
@@ -81,6 +83,7 @@ func TestSinglePartyImports(t *testing.T) {
 }
 
 func TestStagedSlotsAreHashedOnce(t *testing.T) {
+	t.Parallel()
 	const slots = 3
 	x := newNetwork(t, "A").node("A", t.TempDir())
 	defer x.Close()

@@ -65,7 +65,7 @@ func (l *ledger) IsNoParty() bool {
 
 // check applies the gate to the latest state of contracts that this node is about to write or decide on.
 func (a *agreement) check(ctx context.Context, scope Scope) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, recoveryWait)
+	ctx, cancel := context.WithTimeout(ctx, a.recoveryWait())
 	defer cancel()
 	a.await(ctx, func() bool {
 		err = a.Judge(a.Block(), scope)
@@ -77,7 +77,7 @@ func (a *agreement) check(ctx context.Context, scope Scope) (err error) {
 // hasNewHold reports whether a hold has begun so recently that its payload is probably on its way.
 func (l *ledger) hasNewHold() bool {
 	for _, h := range l.currentHolds() {
-		if time.Since(h.since) < recoveryWait {
+		if time.Since(h.since) < l.recoveryWait() {
 			return true
 		}
 	}

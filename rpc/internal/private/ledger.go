@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/lru"
@@ -20,6 +21,8 @@ type ledger struct {
 	unopened unopened
 	registry registry
 	running  sync.Mutex // held while a block runs, so that this node does not vote to void a step that is running
+
+	recoveryWait func() time.Duration // returns defaultRecoveryWait; a test can replace it for its own nodes
 
 	callers       *lru.Cache[common.Address, bool] // whether a contract's code can reach other contracts
 	readingGroups sync.Map                         // hashes of the groups that are known to have such a contract
@@ -51,7 +54,7 @@ func openLedger(path string, secret []byte) (*ledger, error) {
 	}
 	l := &ledger{
 		store: store, moved: make(chan struct{}), decoded: lru.NewBasicLRU[uint64, blockResults](maxDecodedBlocks),
-		callers: lru.NewCache[common.Address, bool](maxCachedCallers),
+		callers: lru.NewCache[common.Address, bool](maxCachedCallers), recoveryWait: func() time.Duration { return defaultRecoveryWait },
 	}
 	if _, err = store.load(key(headKey), &l.head); err == nil {
 		l.directory, err = store.directory()

@@ -15,6 +15,7 @@ import (
 var emitter = program.New().ReturnViaCodeCopy(program.New().Push(0).Op(vm.CALLDATALOAD, vm.PUSH0, vm.PUSH0, vm.LOG1).Bytes()).Bytes()
 
 func TestLogsAreFoundByTheIndexAlsoInAnEarlierStore(t *testing.T) {
+	t.Parallel()
 	n, path := newNetwork(t, "A"), t.TempDir()
 	a := n.node("A", path)
 	stop := n.start(a)

@@ -2,6 +2,7 @@ package private
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"crypto/sha512"
 	"encoding/json"
@@ -10,14 +11,15 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/rpctest"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -44,12 +46,14 @@ type fakeManager struct {
 	suspects    []string          // parties that the executor has asked to compare with
 	name        string
 	messages    []tm.Message
-	fetches     bool // missing payloads from the parties that do not withhold them
-	isCutOff    bool // its digests reach nobody
+	fetches     bool      // missing payloads from the parties that do not withhold them
+	isCutOff    bool      // its digests reach nobody
+	news        sync.Cond // of digests and messages, for the requests that wait for them
 }
 
 func (n *network) manager(party string) *fakeManager {
-	m := &fakeManager{network: n, party: party, socket: filepath.Join(n.TempDir(), "tm.ipc"), payloads: map[string]*tm.Payload{}}
+	m := &fakeManager{network: n, party: party, socket: rpctest.SocketPath(n.T, "tm.ipc"), payloads: map[string]*tm.Payload{}}
+	m.news.L = n
 	listener, err := net.Listen("unix", m.socket)
 	if err != nil {
 		n.Fatal(err)
@@ -229,6 +233,7 @@ func (m *fakeManager) postDigests(request *http.Request) (any, error) {
 		for _, party := range each.Parties {
 			if other := m.network.managers[party]; other != m && !m.isCutOff {
 				other.digests = append(other.digests, tm.Digest{Contract: each.Contract, Block: each.Block, Digest: each.Digest, Party: m.party})
+				other.news.Broadcast()
 			}
 		}
 	}
@@ -241,12 +246,23 @@ func (m *fakeManager) getDigests(request *http.Request) (any, error) {
 	if err != nil || after > len(m.digests) {
 		return nil, fmt.Errorf("after %s", request.URL.Query().Get("after"))
 	}
-	if after == len(m.digests) {
-		m.network.Unlock()
-		time.Sleep(20 * time.Millisecond)
-		m.network.Lock()
-	}
+	// Like the real manager, the fake answers after a while without news. Only then does the executor read skipped digests again.
+	ctx, cancel := context.WithTimeout(request.Context(), 500*time.Millisecond)
+	defer cancel()
+	m.await(ctx, func() bool { return after < len(m.digests) })
 	return map[string]any{"cursor": len(m.digests), "digests": m.digests[after:]}, nil
+}
+
+// await waits until there is news or ctx ends. The caller holds the network's lock, which is released meanwhile.
+func (m *fakeManager) await(ctx context.Context, hasNews func() bool) {
+	defer context.AfterFunc(ctx, func() {
+		m.network.Lock()
+		defer m.network.Unlock()
+		m.news.Broadcast()
+	})()
+	for !hasNews() && ctx.Err() == nil {
+		m.news.Wait()
+	}
 }
 
 var storedSecret = make([]byte, 32)
@@ -325,15 +341,12 @@ func (m *fakeManager) postMessage(request *http.Request) (any, error) {
 		return nil, errors.New("no member")
 	}
 	other.messages = append(other.messages, tm.Message{From: m.party, Body: sent.Body})
+	other.news.Broadcast()
 	return map[string]any{}, nil
 }
 
 func (m *fakeManager) getMessages(request *http.Request) (any, error) {
-	for len(m.messages) == 0 && request.Context().Err() == nil {
-		m.network.Unlock()
-		time.Sleep(5 * time.Millisecond)
-		m.network.Lock()
-	}
+	m.await(request.Context(), func() bool { return len(m.messages) > 0 })
 	messages := m.messages
 	m.messages = nil
 	return map[string]any{"messages": messages}, nil

@@ -10,6 +10,7 @@ import (
 )
 
 func TestConcurrentPayloadsReachOnlyTheirOwnParties(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	manager := tm.NewClient(n.managers["A"].socket, version3)
 	const tooLargeForABatch = 16 << 10

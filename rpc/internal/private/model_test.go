@@ -1,6 +1,7 @@
 package private
 
 import (
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -195,11 +196,17 @@ func (n *network) isComplete(x *Node) bool {
 }
 
 // Some payloads come late, so blocks are undone and run again.
-func TestRandomProgramsMatchModel(t *testing.T) { inBothVersions(t, testRandomPrograms) }
+func TestRandomProgramsMatchModel(t *testing.T) {
+	t.Parallel()
+	inBothVersions(t, testRandomPrograms)
+}
 
 func inBothVersions(t *testing.T, test func(t *testing.T, version int)) {
 	for _, version := range []int{version1, version2} {
-		t.Run("version"+strconv.Itoa(version), func(t *testing.T) { test(t, version) })
+		t.Run("version"+strconv.Itoa(version), func(t *testing.T) {
+			t.Parallel()
+			test(t, version)
+		})
 	}
 }
 
@@ -274,7 +281,9 @@ func testRandomPrograms(t *testing.T, version int) {
 
 // TestKilled kills a process with an executor again and again.
 func TestKilled(t *testing.T) {
+	t.Parallel()
 	if socket := os.Getenv("EXECUTOR_GETH"); socket != "" {
+		fmt.Println("started")
 		x, err := Open(Settings{Geth: socket, Manager: os.Getenv("EXECUTOR_MANAGER"), Store: os.Getenv("EXECUTOR_STORE")})
 		if err != nil {
 			t.Fatal(err)
@@ -286,9 +295,11 @@ func TestKilled(t *testing.T) {
 	for range 8 {
 		process := exec.Command(os.Args[0], "-test.run=^TestKilled$")
 		process.Env = append(os.Environ(), "EXECUTOR_GETH="+w.geth, "EXECUTOR_MANAGER="+w.managers["B"].socket, "EXECUTOR_STORE="+store)
+		output, _ := process.StdoutPipe()
 		if err := process.Start(); err != nil {
 			t.Fatal(err)
 		}
+		output.Read(make([]byte, 1)) // on a slow machine, the process would otherwise be killed before it opens its store
 		for end := time.Now().Add(time.Duration(w.IntN(500)) * time.Millisecond); time.Now().Before(end); {
 			for range w.IntN(4) {
 				w.send()

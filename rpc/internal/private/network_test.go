@@ -7,10 +7,10 @@ import (
 	"flag"
 	"fmt"
 	"math/big"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,14 +23,17 @@ import (
 	"github.com/ethereum/go-ethereum/node"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/version"
+
+	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
-func init() {
+func TestMain(m *testing.M) {
 	partSize, handoverRetry = 64, 50*time.Millisecond
 	maxUndoneKeys, attachmentPartBytes = 5, 100
 	keeperPoll, turnLength, firstRetry, untaggedQuiet = 20*time.Millisecond, 200*time.Millisecond, 50*time.Millisecond, 50*time.Millisecond
 	repeatInterval = 100 * time.Millisecond
 	maxUnknownContracts, rereadDelay = 5, 50*time.Millisecond
+	rpctest.RunMany(m)
 }
 
 // network is a real chain with the transaction managers of some parties.
@@ -44,6 +47,8 @@ type network struct {
 
 	mining    sync.Mutex
 	published uint64 // nonce of the account that sends the records
+
+	recoveryWait atomic.Int64 // of all nodes, as a time.Duration
 
 	sync.Mutex
 	managers map[string]*fakeManager
@@ -64,8 +69,9 @@ func newNetwork(t *testing.T, parties ...string) *network {
 func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *network {
 	config := *params.AllDevChainProtocolChanges
 	config.AmsterdamTime, config.BogotaTime = amsterdam, nil
-	n := &network{T: t, geth: filepath.Join(t.TempDir(), "geth.ipc"), config: &config,
+	n := &network{T: t, geth: rpctest.SocketPath(t, "geth.ipc"), config: &config,
 		nonces: map[common.Address]uint64{}, managers: map[string]*fakeManager{}}
+	n.setRecoveryWait(rpctest.Patience)
 	alloc := types.GenesisAlloc{}
 	for i := range 5 {
 		key, _ := crypto.ToECDSA(common.LeftPadBytes([]byte{byte(i + 1)}, 32))
@@ -85,6 +91,9 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 	}
 	return n
 }
+
+// setRecoveryWait sets the time for which requests wait for a node that is behind. It is short only where they are to be refused.
+func (n *network) setRecoveryWait(wait time.Duration) { n.recoveryWait.Store(int64(wait)) }
 
 // upgrade makes all parties declare version 4.
 func (n *network) upgrade(executors ...*Node) *network {
@@ -119,7 +128,7 @@ func (x *Node) deliverNow(ctx context.Context, t *Transaction, from string, to [
 
 // enter passes the gate, which waits only for a node that is syncing.
 func (x *Node) enter(block uint64, scope Scope) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), recoveryWait)
+	ctx, cancel := context.WithTimeout(context.Background(), x.ledger.recoveryWait())
 	defer cancel()
 	x.await(ctx, func() bool { err = x.Judge(block, scope); return ReasonOf(err) != ReasonSyncing })
 	if err == ErrPublic {
@@ -139,11 +148,10 @@ func (x *Node) servedStorage(a common.Address, slot common.Hash, block uint64) (
 // servedReceipt reads a receipt through the gate.
 func (x *Node) servedReceipt(tx common.Hash) (*Receipt, error) {
 	var public *types.Receipt
-	for range 100 { // geth indexes a block's transactions a moment after it
-		if err := x.chain.geth.Call(&public, "eth_getTransactionReceipt", tx); err == nil {
-			break
-		}
-		time.Sleep(10 * time.Millisecond)
+	var err error
+	// geth indexes a block's transactions a moment after the block, and returns an error until then.
+	if !rpctest.Eventually(func() bool { err = x.chain.geth.Call(&public, "eth_getTransactionReceipt", tx); return err == nil }) {
+		return nil, err
 	}
 	if public == nil {
 		return nil, nil
@@ -228,6 +236,7 @@ func (n *network) edit(party string, change func(*fakeManager), executors ...*No
 	n.Helper()
 	n.Lock()
 	change(n.managers[party])
+	n.managers[party].news.Broadcast()
 	n.Unlock()
 	for _, x := range executors {
 		if _, err := x.Manager.Refresh(n.Context(), nil); err != nil {
@@ -276,6 +285,7 @@ func (n *network) node(party, store string) *Node {
 	if err != nil {
 		n.Fatal(err)
 	}
+	x.ledger.recoveryWait = func() time.Duration { return time.Duration(n.recoveryWait.Load()) }
 	return x
 }
 
@@ -297,6 +307,10 @@ func (n *network) start(x *Node) (stop func()) {
 		}
 	})
 	n.Cleanup(stop)
+	n.until("the executor has started", func() bool { // it refuses to send until then
+		cursor, _ := x.store.cursor()
+		return x.ChainConfig() != nil && x.chain.genesis.Load() != nil && cursor != nil
+	})
 	return stop
 }
 
@@ -325,7 +339,7 @@ func (n *network) commit(executors ...*Node) uint64 {
 
 func (n *network) wait(x *Node, block uint64) {
 	n.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), rpctest.Patience)
 	defer cancel()
 	if err := x.Wait(ctx, block); err != nil {
 		n.Fatalf("block %d: %v; %+v", block, err, x.Status())
@@ -344,9 +358,7 @@ func (n *network) receipt(x *Node, tx common.Hash) *Receipt {
 // until waits for a condition that becomes true soon.
 func (n *network) until(what string, isSo func() bool) {
 	n.Helper()
-	for end := time.Now().Add(30 * time.Second); !isSo(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			n.Fatal("not in time: " + what)
-		}
+	if !rpctest.Eventually(isSo) {
+		n.Fatal("not in time: " + what)
 	}
 }

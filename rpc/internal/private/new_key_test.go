@@ -18,6 +18,7 @@ func (n *network) rotate(old, present string, others ...*Node) *Node {
 }
 
 func TestNewKeyKeepsContractsHistoryAndChainID(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "N")
 	a, b := n.running("A"), n.running("B")
 	_, shared := n.private(a, 0, nil, box, "B")
@@ -68,6 +69,7 @@ func TestNewKeyKeepsContractsHistoryAndChainID(t *testing.T) {
 }
 
 func TestNewKeyHandsContractToSuccessorOfItsOnlyOtherParty(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C", "N")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box, "B")

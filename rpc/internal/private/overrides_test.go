@@ -11,6 +11,7 @@ import (
 )
 
 func TestCallWithOverrides(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)

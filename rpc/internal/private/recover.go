@@ -17,8 +17,8 @@ const (
 	membersPoll  = time.Second
 )
 
-// recoveryWait is the time for which a request waits for a node that is behind.
-var recoveryWait = 10 * time.Second
+// defaultRecoveryWait is the time for which a request waits for a node that is behind.
+const defaultRecoveryWait = 10 * time.Second
 
 // Recovery is the part of the status that tells whether this node may lack private transactions.
 type Recovery struct {

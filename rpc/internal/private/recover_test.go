@@ -13,6 +13,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/rpctest"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -37,7 +38,7 @@ func missedWrite(n *network) (*Node, common.Address) {
 }
 
 func TestNodeThatIsBehindRefusesReadsAndSendsNoDigests(t *testing.T) {
-	defer func(before time.Duration) { recoveryWait = before }(recoveryWait)
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, contract := missedWrite(n)
 	n.setComparison("B", "A", tm.Comparing)
@@ -49,11 +50,11 @@ func TestNodeThatIsBehindRefusesReadsAndSendsNoDigests(t *testing.T) {
 	if !b.IsSyncing() || b.KnowsAllContracts() {
 		t.Error("B has run all blocks, but it cannot know all its contracts without A's payloads")
 	}
-	recoveryWait = 200 * time.Millisecond
+	n.setRecoveryWait(200 * time.Millisecond)
 	if _, err := b.servedStorage(contract, common.Hash{}, block); err == nil || !strings.Contains(err.Error(), "is behind") {
 		t.Error(err)
 	}
-	recoveryWait = time.Minute
+	n.setRecoveryWait(rpctest.Patience)
 	if stopped := a.Status().Stopped; len(stopped) > 0 {
 		t.Errorf("B has stopped the contract on A: %v", stopped)
 	}
@@ -74,6 +75,7 @@ func (n *network) deliverLatest(from, to string) {
 }
 
 func TestPartyThatHasLeftNeitherStopsAContractNorKeepsTheNodeBehind(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	_, contract := missedWrite(n)
 	n.setComparison("B", "A", tm.ComparisonFailed)
@@ -92,6 +94,7 @@ func TestPartyThatHasLeftNeitherStopsAContractNorKeepsTheNodeBehind(t *testing.T
 }
 
 func TestDifferentDigestStartsAComparisonOfPayloads(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	missedWrite(n)
 	n.running("B")
@@ -103,6 +106,7 @@ func TestDifferentDigestStartsAComparisonOfPayloads(t *testing.T) {
 }
 
 func TestProblemEndsWithTheNextBlockThatRuns(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	x := n.node("A", t.TempDir())
 	defer x.Close()
@@ -117,6 +121,7 @@ func TestProblemEndsWithTheNextBlockThatRuns(t *testing.T) {
 }
 
 func TestOnlyMarkersThatMayBeFromAnAbsentPartyMakeItsContractsUnreadable(t *testing.T) {
+	t.Parallel()
 	const ofA, ofC, markersOfC, ofNobody = 0, 1, 2, 3
 	for sender, isReadable := range map[int]bool{ofA: false, ofC: true, markersOfC: true, ofNobody: false} {
 		n := newNetwork(t, "A", "B", "C")

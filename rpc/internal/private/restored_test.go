@@ -7,6 +7,7 @@ import (
 )
 
 func TestRestoredNodeUndoesBlocksAfterTheBackupsChain(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	store := t.TempDir()
 	a := n.node("A", store)

@@ -8,6 +8,7 @@ import (
 )
 
 func TestRolesApplyToCreationsAndSigners(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	rules := crypto.CreateAddress(n.account(1), 0)
 	a := n.node("A", t.TempDir())

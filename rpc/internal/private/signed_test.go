@@ -33,6 +33,7 @@ func (n *network) signWith(id *big.Int, nonce uint64, to *common.Address, data [
 }
 
 func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	n.commit(a, b)
@@ -82,6 +83,7 @@ func TestGroupChainIDAndFirstNonceAreStable(t *testing.T) {
 }
 
 func TestMessageIsDeliveredToAccountsOnly(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, contract := n.private(a, 0, nil, box, "B")
@@ -101,6 +103,7 @@ func TestMessageIsDeliveredToAccountsOnly(t *testing.T) {
 }
 
 func TestStoredPayloadHasTermsAndMarkedHash(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	n.commit(a)
@@ -124,6 +127,7 @@ func TestStoredPayloadHasTermsAndMarkedHash(t *testing.T) {
 }
 
 func TestStorageRootEqualsThatOfPublicContract(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	code := program.New().Sstore(1, 1).Sstore(2, 1<<40).Sstore(3, 0x80).Sstore(4, 0).Bytes()
@@ -140,6 +144,7 @@ func TestStorageRootEqualsThatOfPublicContract(t *testing.T) {
 }
 
 func TestTraceRunsAfterEarlierTransactionsOfTheBlock(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
