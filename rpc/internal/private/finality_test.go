@@ -169,6 +169,27 @@ func TestVoteIsWithdrawnIfThePayloadArrives(t *testing.T) {
 	}
 }
 
+// An operator can vote twice if the node has not run the block with the first vote yet.
+func TestRepeatedVoteThatArrivesAfterTheVoidIsNoIncident(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	marker := c.withheldWrite(c.contracts[1])
+	c.commit(c.all()...)
+	offer, _ := a.offer(partiesHash(abd))
+	c.void(a, b)
+	offer.Decision.Number = 2
+	for _, x := range []*Node{d, a} {
+		if _, err := x.publishAlone(t.Context(), offer.motion); err != nil {
+			t.Fatal(err)
+		}
+		c.untilFree(a)
+	}
+	c.wantReceipt(marker, reasonVoided, a)
+	if incidents := a.Status().Incidents; len(incidents) > 0 {
+		t.Error(incidents)
+	}
+}
+
 func TestOnePartyCanNeitherVoidNorErase(t *testing.T) {
 	t.Parallel()
 	c, a, b, d := finalBoxes(t)

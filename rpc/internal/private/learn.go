@@ -48,7 +48,7 @@ func (x *Executor) undoConflicts(d *decided) error {
 		}
 		first, err := x.firstUntaggedUse(d.Motion.Parties, content.Block)
 		return errors.Join(err, x.store.saveList(&markerList{group, content.Block, own.Markers}), x.undoFor(d, first))
-	case content.Kind == voidVote && d.isOwn():
+	case content.Kind == voidVote && d.isOwn() && !x.registry.wasVoidedBefore(group, content.Span, d.At.block()):
 		if h, isHeld := x.holds[group]; !isHeld || h.At > content.Span.First {
 			return x.undoFor(d, content.Span.First.block())
 		}

@@ -130,6 +130,14 @@ func (r *registry) approvers(vote *motion) []string {
 	return nil
 }
 
+// wasVoidedBefore reports whether an earlier block has made a span void for this node. A repeated vote then changes nothing.
+func (r *registry) wasVoidedBefore(group common.Hash, voided span, block uint64) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	g := r.groups[group]
+	return g != nil && g.voidedIn[voided] != 0 && g.voidedIn[voided] < block
+}
+
 // isVoidedSince reports whether transactions from before a change were voided after their results had been handed over. The new
 // parties keep those results, so this node's own copy is no longer the group's state.
 func (r *registry) isVoidedSince(change decidedChange) bool {
