@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import sys
+from collections import defaultdict, deque
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from eth.constants import BLANK_ROOT_HASH, ZERO_HASH32
@@ -32,14 +34,36 @@ class Outcome:
 
 
 class _State(PragueState):
-    """Notes the storage slots that are read, and those that are written."""
+    """Notes the storage slots that a transaction writes, and what it reads."""
 
-    reads: set[tuple[bytes, int]]
-    writes: set[tuple[bytes, int]]
+    def __init__(self, *arguments) -> None:
+        self.begin_notes()
+        super().__init__(*arguments)
+
+    def begin_notes(self) -> None:
+        self.reads: dict[tuple[bytes, int], int] = {}
+        self.codes: dict[bytes, bytes] = {}
+        self.writes: set[tuple[bytes, int]] = set()
+        self.reads_time = False
+
+    @property
+    def timestamp(self):
+        self.reads_time = True
+        return super().timestamp
+
+    @property
+    def block_number(self):
+        self.reads_time = True
+        return super().block_number
+
+    def get_code(self, address):
+        self.codes[address] = code = super().get_code(address)
+        return code
 
     def get_storage(self, address, slot, from_journal=True):
-        self.reads.add((address, slot))
-        return super().get_storage(address, slot, from_journal)
+        value = super().get_storage(address, slot, from_journal)
+        self.reads.setdefault((address, slot), value)
+        return value
 
     def set_storage(self, address, slot, value):
         self.writes.add((address, slot))
@@ -56,14 +80,29 @@ def _untraced(function, *arguments):
         sys.settrace(tracer)
 
 
+@dataclass(frozen=True)
+class _Known:
+    """The outcome of a call that changes nothing, and what it has read."""
+
+    outcome: Outcome
+    slots: dict[tuple[bytes, int], int]
+    codes: dict[bytes, bytes]
+    time: tuple[int, ...] | None
+    """None if the call has read neither the block's time nor its number."""
+
+
+_known: dict[tuple[Any, ...], deque[_Known]] = defaultdict(partial(deque, maxlen=16))
+"""The latest outcomes of each call, in all tests of this process."""
+
+
 class Evm:
     def __init__(self, alloc: Mapping[str, Mapping[str, Any]]) -> None:
         self.number, self.timestamp = 1, 1_700_000_000
         self.gas_of_last = 0
         """Gas used by the code, before refunds."""
         self._state = _State(AtomicDB(), self._block(), BLANK_ROOT_HASH)
-        self._state.reads, self._state.writes = set(), set()
-        self._calls: dict[tuple[Any, ...], tuple[Outcome, frozenset[tuple[bytes, int]]]] = {}
+        self._slots: dict[tuple[bytes, int], int] = {}
+        """Values of the slots that were compared with `_known`, as py-evm is slow even at reading them."""
         for account, value in alloc.items():
             place = address(account)
             self._state.set_code(place, address(value.get("code", "0x")))
@@ -78,7 +117,8 @@ class Evm:
     ) -> Outcome:
         """Sends a transaction. Its changes are reverted if it fails, or if `keep` is false."""
         state, target = self._state, address(to)
-        before, state.reads, state.writes = state.snapshot(), set(), set()
+        before = state.snapshot()
+        state.begin_notes()
         state.execution_context = self._block()
         message = Message(gas, target, address(sender), value, address(data), state.get_code(target))
         context = state.get_transaction_context_class()(gas_price=0, origin=address(sender))
@@ -87,7 +127,8 @@ class Evm:
         self.gas_of_last = done.get_gas_used()
         if keep:
             state.commit(before)
-            self._calls = {call: known for call, known in self._calls.items() if state.writes.isdisjoint(known[1])}
+            for place in state.writes:
+                self._slots.pop(place, None)
         else:
             state.revert(before)
         state.lock_changes()  # makes storage cold again and resets refunds
@@ -107,12 +148,31 @@ class Evm:
         )
 
     def call(self, sender: str, to: str, data: str) -> Outcome:
-        """`eth_call`, for tests of other code than the contract. As py-evm is slow, the outcome is reused until a slot
-        that it has read is written, or the hour changes."""
-        call = sender, to, data, self.timestamp // 3600
-        if call not in self._calls:
-            self._calls[call] = self.send(sender, to, data, keep=False), frozenset(self._state.reads)
-        return self._calls[call][0]
+        """`eth_call`, for tests of other code than the contract. An outcome that depends on the time is reused until
+        the hour changes."""
+        return self._reused(sender, to, data, GAS_OF_A_TRANSACTION, (self.timestamp // 3600,))
+
+    def _reused(self, sender: str, to: str, data: str, gas: int, time: tuple[int, ...]) -> Outcome:
+        """Runs a call and reverts it. As py-evm is slow, returns an earlier outcome if all that it read is the same."""
+        state, earlier = self._state, _known[sender, to, data, gas]
+        for known in earlier:
+            if (
+                known.time in (None, time)
+                and all(self._slot(place) == value for place, value in known.slots.items())
+                and all(PragueState.get_code(state, account) == code for account, code in known.codes.items())
+            ):
+                self.gas_of_last = known.outcome.gas_used
+                state.begin_notes()
+                return known.outcome
+        outcome = self.send(sender, to, data, gas=gas, keep=False)
+        if gas == GAS_OF_A_TRANSACTION or not state.writes:  # `read` must notice a write each time
+            earlier.appendleft(_Known(outcome, {**state.reads}, {**state.codes}, time if state.reads_time else None))
+        return outcome
+
+    def _slot(self, place: tuple[bytes, int]) -> int:
+        if place not in self._slots:
+            self._slots[place] = PragueState.get_storage(self._state, *place)
+        return self._slots[place]
 
     def create(self, at: str, code: str) -> None:
         """Runs creation code, and stores its contract at this address."""
@@ -122,6 +182,7 @@ class Evm:
         state.computation_class.apply_create_message(state, message, context).raise_if_error()
         state.lock_changes()
         state.persist()
+        self._slots.clear()
 
     def storage(self, at: str, slot: str) -> str:
         """`eth_getStorageAt`."""
@@ -133,7 +194,7 @@ class Evm:
         Raises:
             AssertionError: it failed.
         """
-        answer = self.send("0x" + "00" * 20, to, data, gas=50_000_000)
+        answer = self._reused("0x" + "00" * 20, to, data, 50_000_000, (self.number, self.timestamp))
         assert answer.ok, answer.output
         assert not self._state.writes
         return answer.output

@@ -19,8 +19,10 @@ from typing import Any
 import pytest
 
 from quorumkit.ethereum.keystores import encrypt_key
-from quorumkit.model import large_alloc, node_keys, tm_keys
+from quorumkit.model import large_alloc, node_keys, spec_writing, tm_keys
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations.applications import developer_accounts
 from quorumkit.operations.lifecycle import url_changes  # noqa: F401 - see `isolated_ports`
 from quorumkit.operations.lifecycle.create import generate
@@ -130,11 +132,20 @@ def cheap_keys(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 _parsed = lru_cache(maxsize=256)(large_alloc.load_yaml)
+_written: dict[tuple[str, str], bytes] = {}
+
+
+def _spec_to_yaml(spec: NetworkSpec) -> bytes:
+    key = spec.model_dump_json(), spec.model_dump_json(exclude_unset=True)
+    if key not in _written:
+        _written[key] = spec_to_yaml(spec)
+    return _written[key]
 
 
 @pytest.fixture(autouse=True)
-def specs_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Reuses the parsed YAML of a spec with the same text. Parsing took a sixth of the time of the commands' tests."""
+def specs_converted_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Parses and writes the YAML of equal specs only once. The YAML library is slow."""
+    monkeypatch.setattr(spec_writing, "spec_to_yaml", _spec_to_yaml)
     monkeypatch.setattr(large_alloc, "load_yaml", lambda text: copy.deepcopy(_parsed(text)))
 
 

@@ -326,21 +326,27 @@ def test_each_alert_has_a_test_with_a_real_fault() -> None:
 
 @pytest.mark.costly
 def test_each_alert_fires_when_it_should_and_only_then(tmp_path: Path) -> None:
-    (tmp_path / "rules.yaml").write_bytes(shared_file("rules.yaml"))
-    tests = [
-        {
-            "interval": "1m",
-            "input_series": given,
-            "promql_expr_test": [
-                {
-                    "expr": f'count(ALERTS{{alertname="{alert}",alertstate="firing"}}) or vector(0)',
-                    "eval_time": AT,
-                    "exp_samples": [{"labels": "{}", "value": fires}],
-                }
-            ],
-        }
-        for alert, (ill, well) in (*CASES.items(), *OF_ONE_NODE.items())
-        for fires, given in ((1, ill), (0, well))
-    ]
-    (tmp_path / "tests.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": tests}))
-    check(tmp_path, "test", "rules", "tests.yaml")
+    """Each case loads only its own alert's rule, as evaluating all rules takes ten times as long."""
+    files = []
+    for alert, (ill, well) in (*CASES.items(), *OF_ONE_NODE.items()):
+        groups = [
+            group | {"rules": [rule]} for group in RULES["groups"] for rule in group["rules"] if rule["alert"] == alert
+        ]
+        (tmp_path / f"{alert}.yaml").write_text(json.dumps({"groups": groups}))
+        tests = [
+            {
+                "interval": "1m",
+                "input_series": given,
+                "promql_expr_test": [
+                    {
+                        "expr": f'count(ALERTS{{alertname="{alert}",alertstate="firing"}}) or vector(0)',
+                        "eval_time": AT,
+                        "exp_samples": [{"labels": "{}", "value": fires}],
+                    }
+                ],
+            }
+            for fires, given in ((1, ill), (0, well))
+        ]
+        files.append(f"tests-{len(files)}.yaml")
+        (tmp_path / files[-1]).write_text(json.dumps({"rule_files": [f"{alert}.yaml"], "tests": tests}))
+    check(tmp_path, "test", "rules", *files)
