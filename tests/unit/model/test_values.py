@@ -261,6 +261,7 @@ def test_public_party_of_all_private_contracts_causes_a_warning(
         ("rpc: {developer: true}", False),
     ],
 )
+@pytest.mark.usefixtures("programs")  # a machine without Docker
 def test_developer_settings_without_effect_cause_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], fields: str, warns: bool
 ) -> None:
