@@ -23,6 +23,7 @@ from quorumkit.faults import linux
 from quorumkit.faults.effects import Faults, FaultTarget, repair_database, requests_about_faults
 from quorumkit.faults.fault import Fault
 from quorumkit.model.node_status import NodeStatus
+from support.waiting import poll
 
 pytestmark = pytest.mark.costly
 
@@ -96,8 +97,8 @@ class Node:
     def state(self, name: str) -> str:
         return str(psutil.Process(self.processes[name].pid).status())
 
-    def connect(self, name: str = "geth", port: int = 0) -> socket.socket:
-        return socket.create_connection(("127.0.0.1", self.ports[name][port]), timeout=0.4)
+    def connect(self, name: str = "geth", port: int = 0, timeout: float = 30) -> socket.socket:
+        return socket.create_connection(("127.0.0.1", self.ports[name][port]), timeout=timeout)
 
     def end(self) -> None:
         for process in self.processes.values():
@@ -151,10 +152,11 @@ async def test_killed_processes_are_left_to_the_supervisor(node: Node) -> None:
 
 async def test_killed_node_stays_down_for_the_duration(node: Node) -> None:
     async with asyncio.timeout(30):
+        began = time.time()
         await node.faults.put(Fault("kill", seconds=0.3))
         assert [process.returncode for process in node.processes.values()] == [-signal.SIGKILL] * 2
         assert node.asked == ["stop"]
-        assert 0 < node.status.faults["kill"]["until"] - time.time() <= 0.3
+        assert began + 0.3 <= node.status.faults["kill"]["until"] <= time.time() + 0.3
         await comes(lambda: node.asked == ["stop", "start"])
         assert node.status.faults == {}
 
@@ -179,7 +181,8 @@ async def test_paused_processes_stay_paused_until_healed(node: Node) -> None:
 
         await node.faults.put(Fault("pause", ("geth",), seconds=0.2))
         assert node.status.faults["pause"]["processes"] == ["geth"]
-        await comes(lambda: node.state("geth") == psutil.STATUS_STOPPED)
+        # This blocks the event loop, so the pause cannot end before it was seen.
+        poll(lambda: node.state("geth") == psutil.STATUS_STOPPED, "the pause", timeout=30, pause=0.01)
         assert node.state("cometbft") != psutil.STATUS_STOPPED
         await comes(lambda: not node.status.faults)
         await comes(lambda: node.state("geth") != psutil.STATUS_STOPPED)
@@ -205,7 +208,7 @@ async def test_partitioned_node_hears_only_its_own_side(node: Node) -> None:
             assert answers(person)
             assert not answers(other, timeout=0.4)
             with pytest.raises(TimeoutError):
-                node.connect()
+                node.connect(timeout=0.4)
             # A restarted process is partitioned too.
             node.processes["cometbft"].kill()
             node.begin("cometbft")
@@ -218,7 +221,7 @@ async def test_partitioned_node_hears_only_its_own_side(node: Node) -> None:
 
 
 def _reached(node: Node) -> bool:
-    with contextlib.suppress(TimeoutError), node.connect("cometbft"):
+    with contextlib.suppress(TimeoutError), node.connect("cometbft", timeout=0.4):
         return True
     return False
 
@@ -394,10 +397,11 @@ async def test_clock_shift_affects_one_process_only(node: Node) -> None:
     def ahead(process: subprocess.Popen[str]) -> float:
         assert process.stdin is not None
         assert process.stdout is not None
+        asked = time.monotonic()
         process.stdin.write("go\n")
         process.stdin.flush()
         wall, steady = map(float, process.stdout.readline().split())
-        assert abs(steady - time.monotonic()) < 5
+        assert asked <= steady <= time.monotonic()
         return wall - time.time()
 
     async with asyncio.timeout(30):

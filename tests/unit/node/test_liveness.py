@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import re
 import signal
@@ -13,6 +14,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import psutil
 import pytest
@@ -31,6 +33,7 @@ from quorumkit.node.liveness import MAX_DELAY, POLL_INTERVAL, AnswerTimer, until
 from quorumkit.node.log import ErrorReporter, StandardOutput
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import Genesis, Prepared
+from quorumkit.util.unix_sockets import short_socket_path
 from support.logs import Log
 from support.running_node import run_node
 from support.samples import endpoints_number, identity_number, planned, spec_of
@@ -78,7 +81,8 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(silence, "FIRST_RESTART_DELAY", 0.01)
 
 
-# Answers that many times, then hangs and ignores SIGTERM.
+# Answers that many times, and then hangs. If it is going to hang, it ignores SIGTERM from the start: on a busy machine,
+# an earlier answer may already come too late.
 CLIENT = """
 import json, os, signal, socketserver, sys
 answers = int(sys.argv[1])
@@ -94,7 +98,7 @@ class Handler(socketserver.StreamRequestHandler):
                 self.wfile.write(json.dumps(answer).encode() + b"\\n")
 class Server(socketserver.ThreadingUnixStreamServer):
     daemon_threads = True
-signal.signal(signal.SIGTERM, lambda *_: answers < 0 or os._exit(0))
+signal.signal(signal.SIGTERM, signal.SIG_IGN if answers < 100 else signal.SIG_DFL)
 if os.path.exists("data/client.ipc"):
     os.unlink("data/client.ipc")
 with Server("data/client.ipc", Handler) as server:
@@ -107,25 +111,29 @@ SIGN = LivenessProbe(Path("data/client.ipc"), "eth_blockNumber")
 
 
 @contextlib.asynccontextmanager
-async def client(directory: Path, answers: int) -> AsyncIterator[asyncio.subprocess.Process]:
-    (directory / "data").mkdir(exist_ok=True)
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", CLIENT, str(answers), cwd=directory, stdout=asyncio.subprocess.PIPE
-    )
-    try:
-        assert process.stdout is not None
-        await process.stdout.readline()
-        yield process
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            process.kill()
-        await process.wait()
+async def client(directory: Path, answers: int) -> AsyncIterator[None]:
+    """Does what `CLIENT` does, in the test's event loop."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        nonlocal answers
+        with contextlib.closing(writer):
+            async for line in reader:
+                answers -= 1
+                if answers >= 0:
+                    answer = {"id": json.loads(line)["id"], "error": {"message": "not now"}}
+                    writer.write(json.dumps(answer).encode() + b"\n")
+
+    (directory / "data").mkdir()
+    with short_socket_path(directory / SIGN.socket) as name:
+        server = await asyncio.start_unix_server(serve, name)
+    with contextlib.closing(server):
+        yield
 
 
-async def is_silent(directory: Path, process: asyncio.subprocess.Process, timeout: float) -> bool:
+async def is_silent(directory: Path, sign: LivenessProbe = SIGN) -> bool:
     try:
-        async with asyncio.timeout(timeout):
-            await until_unresponsive(directory, SIGN, process.pid)
+        async with asyncio.timeout(3 * liveness.SILENT_AFTER):
+            await until_unresponsive(directory, sign, os.getpid())
     except TimeoutError:
         return False
     return True
@@ -134,14 +142,14 @@ async def is_silent(directory: Path, process: asyncio.subprocess.Process, timeou
 @pytest.mark.parametrize(
     ("answers", "silent"), [(3, True), (10**9, False), pytest.param(0, False, id="one that has not answered yet")]
 )
-@pytest.mark.usefixtures("quick")
+@pytest.mark.virtual_time
 async def test_client_that_stops_answering_is_silent(tmp_path: Path, answers: int, silent: bool) -> None:
-    async with client(tmp_path, answers) as process:
-        assert await is_silent(tmp_path, process, 15 if silent else 1) is silent
+    async with client(tmp_path, answers):
+        assert await is_silent(tmp_path) is silent
 
 
 @pytest.mark.parametrize("silent", [True, False])
-@pytest.mark.usefixtures("quick")
+@pytest.mark.virtual_time
 async def test_http_probe_detects_silence_too(tmp_path: Path, silent: bool) -> None:
     asked: list[bytes] = []
 
@@ -156,21 +164,16 @@ async def test_http_probe_detects_silence_too(tmp_path: Path, silent: bool) -> N
 
     sign = LivenessProbe(Path("rpc.sock"), "health", is_http=True)
     async with await asyncio.start_unix_server(serve, tmp_path / "rpc.sock"):
-        fell = False
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(15 if silent else 1):
-                await until_unresponsive(tmp_path, sign, os.getpid())
-                fell = True
-        assert fell is silent
+        assert await is_silent(tmp_path, sign) is silent
     assert len(asked) >= 3
     assert asked[0].startswith(b"GET /health HTTP/1.0\r\n")
 
 
-@pytest.mark.usefixtures("quick")
+@pytest.mark.virtual_time
 async def test_closed_port_is_not_silence(tmp_path: Path) -> None:
-    async with client(tmp_path, 3) as process:
+    async with client(tmp_path, 3):
         (tmp_path / "data/client.ipc").unlink()
-        assert not await is_silent(tmp_path, process, 1)
+        assert not await is_silent(tmp_path)
 
 
 def asked_of(kind: str, record: NodeRecord) -> str:
@@ -219,7 +222,7 @@ async def watched_node(directory: Path) -> AsyncIterator[tuple[ProbedNode, list[
         log=StandardOutput(""),
         changed=lambda: reports.append((node.status.state, node.status.error)),
     )
-    async with run_node(node, timeout=30):
+    async with run_node(node, timeout=120):
         yield node, reports
 
 
@@ -268,21 +271,30 @@ async def test_repeatedly_silent_clients_back_off(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("quick")
-async def test_paused_client_is_not_killed(tmp_path: Path) -> None:
+async def test_paused_client_is_not_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The limit is short only while the client is paused, as it must answer before and afterwards."""
+    monkeypatch.setattr(liveness, "SILENT_AFTER", 600)
+    monkeypatch.setattr(liveness, "until_answered", probe := AsyncMock(wraps=liveness.until_answered))
+    monkeypatch.setattr(liveness, "_is_stopped", look := Mock(wraps=liveness._is_stopped))
+
     async with watched_node(tmp_path) as (node, _):
         node.answers = 10**9
         node.start()
-        await until(lambda: node.status.pid)
+        await until(lambda: probe.call_count > 1)
         pid = node.status.pid
         assert pid is not None
-        await asyncio.sleep(0.1)
         os.kill(pid, signal.SIGSTOP)
         try:
-            await asyncio.sleep(1)
+            await until(lambda: psutil.Process(pid).status() == psutil.STATUS_STOPPED)
+            with monkeypatch.context() as paused:
+                paused.setattr(liveness, "SILENT_AFTER", 2 * liveness.POLL_INTERVAL)
+                look.reset_mock()
+                await until(lambda: look.call_count > 10)
             assert node.status.pid == pid
         finally:
             os.kill(pid, signal.SIGCONT)
-        await asyncio.sleep(0.3)
+        probe.reset_mock()
+        await until(lambda: probe.call_count > 1)
         assert node.status.pid == pid
 
 

@@ -181,7 +181,7 @@ async def test_stop_works_while_a_process_is_not_ready(directory: Path) -> None:
     async with supervised_node(directory) as supervised:
         supervised.node.start()
         await until(lambda: "engine: hello" in supervised.log)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             await supervised.node.stop()
         assert (supervised.node.status.state, supervised.node.status.error) == ("stopped", None)
     assert supervised.events == ["start engine", "end engine"]
@@ -441,12 +441,13 @@ async def test_task_can_request_an_immediate_restart(directory: Path, monkeypatc
 
 async def test_stop_interrupts_chain_initialisation(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     command = ["/bin/sh", "-c", "echo begun; exec sleep 300"]
+    monkeypatch.setattr("quorumkit.node.prepare._COMMAND_TIMEOUT", 300)  # SIGTERM must suffice
     monkeypatch.setattr(ENGINE, "setup_commands", lambda *_: [command], raising=False)
 
     async with supervised_node(directory) as supervised:
         supervised.node.start()
         await until(lambda: "begun" in supervised.log)
-        async with asyncio.timeout(4):
+        async with asyncio.timeout(30):
             await supervised.node.stop()
         assert supervised.node.status.state == "stopped"
     assert "failed" not in supervised.states

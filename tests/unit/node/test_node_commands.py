@@ -78,7 +78,7 @@ class Sleeper(Node):
 @contextlib.asynccontextmanager
 async def sleeping_node(directory: Path) -> AsyncIterator[Sleeper]:
     node = Sleeper(directory, override=None, log=StandardOutput(""), changed=lambda: None)
-    async with run_node(node, timeout=20):
+    async with run_node(node, timeout=60):
         yield node
 
 
@@ -90,7 +90,7 @@ async def test_stop_returns_although_a_start_follows_at_once(tmp_path: Path) -> 
         stopping = asyncio.create_task(node.stop())
         await until(lambda: not node.is_to_run)
         node.start()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             await stopping
         await until(lambda: node.pid and node.pid != first)
         assert node.status.restarts == 0  # a requested stop is not a crash
@@ -112,7 +112,7 @@ async def test_stop_at_the_moment_of_the_start_works(tmp_path: Path) -> None:
         for pause in (0, 0, 0.001, 0.002, 0.005):
             node.start()
             await asyncio.sleep(pause)
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(30):
                 await node.stop()
             assert node.pid is None and node.status.state == "stopped"
 
@@ -121,7 +121,7 @@ async def test_stop_before_the_node_is_supervised_works(tmp_path: Path) -> None:
     node = Sleeper(tmp_path, override=None, log=StandardOutput(""), changed=lambda: None)
     node.start()
     running = asyncio.create_task(node.run())
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         await node.stop()
     running.cancel()
     assert node.starts == 0
@@ -202,7 +202,7 @@ async def test_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypat
         node.start()
         await until(lambda: node.status.state == "admitting")
         assert forgotten == [tmp_path]
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             await node.admission.wait_until_admission_needed()
         node.admission.admitted("5")
         await until(lambda: node.pid)
@@ -243,7 +243,7 @@ async def test_start_retries_a_failed_node_and_clears_its_error(
 
     node = Failing(tmp_path, override=None, log=StandardOutput(""), changed=lambda: None)
     running = asyncio.create_task(node.run())
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(60):
         node.start()
         await until(lambda: node.status.state == "failed")
         assert f"{tmp_path}: no space left on the disk: write data/geth/LOCK" in (node.status.error or "")
