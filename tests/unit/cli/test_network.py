@@ -323,6 +323,7 @@ def test_failed_verification_shows_each_nodes_answer(capsys: Capture) -> None:
     assert "the nodes do not agree on block 5" in shown(capsys, reads={"node1": 42}, block=5)
 
 
+@pytest.mark.virtual_time
 def test_private_contract_verification_is_reported(capsys: Capture) -> None:
     fields: dict[str, Any] = {"reads": {"node1": 42, "node2": 42}, "hashes_equal": True, "block": 5}
     private = PrivateVerification(True, ["node1", "node2"])

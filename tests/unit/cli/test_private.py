@@ -17,6 +17,8 @@ from support.commands import Result
 from support.fake_parties import FakeParties
 from support.fake_rpc import refusal
 
+pytestmark = pytest.mark.virtual_time
+
 Command = Callable[..., Result]
 UNKNOWN = "0x" + "77" * 20
 

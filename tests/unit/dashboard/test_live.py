@@ -16,6 +16,8 @@ from support.branching_chain import hash_of, refused
 from support.dashboard import Fixture, shown
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture
 def fixture(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Fixture:

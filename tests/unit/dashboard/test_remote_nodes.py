@@ -30,6 +30,8 @@ from support.ports import free_ports
 from support.samples import planned, spec_of
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 SPEC = spec_of(4, consensus={"kind": "clique"})
 ACCOUNTS = [node.identity.account for node in planned(SPEC).nodes]
 

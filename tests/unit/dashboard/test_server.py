@@ -18,6 +18,8 @@ from quorumkit.model.directory import NetworkDirectory
 from support.dashboard import Fixture
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture
 def fixture(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Fixture:

@@ -18,6 +18,8 @@ from support.fake_geth import FakeGeth
 from support.logs import Log
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 CHAIN = "data/geth/chaindata"
 
 

@@ -31,6 +31,8 @@ from support.evm import Evm
 from support.fake_comet import FakeComet
 from support.samples import planned
 
+pytestmark = pytest.mark.virtual_time
+
 
 def account(number: int) -> str:
     return f"0x{number:040x}"

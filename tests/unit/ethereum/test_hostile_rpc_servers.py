@@ -22,6 +22,8 @@ from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, expecting, quantity
 from quorumkit.util import unix_sockets
 from quorumkit.util.reporting import one_line
 
+pytestmark = pytest.mark.virtual_time
+
 values = st.recursive(
     st.none()
     | st.booleans()

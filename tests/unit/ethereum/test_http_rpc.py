@@ -13,6 +13,8 @@ from aiohttp.test_utils import TestServer, unused_port
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import HttpRpc
 
+pytestmark = pytest.mark.virtual_time
+
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 

@@ -15,6 +15,8 @@ from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc, result_of
 from quorumkit.util.unix_sockets import short_socket_path
 
+pytestmark = pytest.mark.virtual_time
+
 Handler = Callable[[dict[str, Any], asyncio.StreamWriter], Awaitable[None]]
 
 

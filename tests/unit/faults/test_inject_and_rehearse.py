@@ -28,6 +28,8 @@ from support.fake_platform import FakePlatform
 from support.forking_client import Client
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 LINKS = {
     "node1": [("a:1", "b:9"), ("a:1", "c:9")],
     "node2": [("b:9", "a:1"), ("b:2", "c:2")],

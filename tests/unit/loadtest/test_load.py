@@ -28,7 +28,7 @@ from support.fake_chain import PERIOD, FakeChain
 from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 
-pytestmark = pytest.mark.costly
+pytestmark = [pytest.mark.costly, pytest.mark.virtual_time]
 
 
 class OneHeadNode:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 import socket
 import stat
 import tomllib
@@ -30,7 +29,7 @@ from support.certificates import authority, certify
 from support.exchange_nodes import TIMEOUT, Client, ExchangeNodes, Participant, form
 from support.waiting import until
 
-pytestmark = pytest.mark.costly
+pytestmark = [pytest.mark.costly, pytest.mark.virtual_time]
 
 
 async def test_empty_directories_become_nodes_of_one_network(exchange_nodes) -> None:
@@ -380,7 +379,6 @@ def tls_files(ca: Path, name: str, address: str = "127.0.0.1") -> TlsFiles:
     return TlsFiles(ca / f"{name}.pem", ca / f"{name}.key", ca / "ca.pem")
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl to make certificates with")
 async def test_tls_needs_a_certificate_for_the_nodes_name_from_the_same_ca(exchange_nodes) -> None:
     async with exchange_nodes() as nodes:
         ours, theirs = authority(nodes.folder / "ours"), authority(nodes.folder / "theirs")

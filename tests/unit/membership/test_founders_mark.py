@@ -3,9 +3,13 @@
 import asyncio
 from unittest.mock import AsyncMock, Mock
 
+import pytest
+
 from quorumkit.membership import founding
 from quorumkit.util.tasks import background_tasks
 from support.waiting import until
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_erased_mark_is_written_again(tmp_path, monkeypatch):

@@ -24,6 +24,8 @@ from support.exchange_nodes import ExchangeNodes
 from support.exchange_samples import document_of, nodekey, proven_of
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 KEYS = JoinKeys.derive(b"a join secret of some length")
 Reply = Callable[[str], list[bytes]]
 """Returns the chunks of the response, given the request's nonce."""

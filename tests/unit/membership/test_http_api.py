@@ -58,6 +58,8 @@ from quorumkit.util.sealed_http import (
 from support.exchange_samples import proven_of
 from support.paths import ROOT
 
+pytestmark = pytest.mark.virtual_time
+
 KEYS = JoinKeys.derive(b"a join secret of some length")
 OPENAPI = ROOT / "docs/reference/exchange-openapi.yaml"
 

@@ -22,6 +22,8 @@ from support.exchange_nodes import form
 from support.exchange_samples import document_of, spec_of
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 DAY = 86_400
 LINKED = document_of(2, host="bank.example", exchange_port=443, p2p_port=443, further_ports={"bft": 443})
 

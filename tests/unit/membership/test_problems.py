@@ -31,6 +31,8 @@ from support.invited_nodes import (
 from support.ports import free_ports
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 
 def problems(node: Participant) -> dict[str, str]:
     return {each.code: str(each) for each in exchange_of(node).roster.problems.all}

@@ -180,6 +180,7 @@ class OneBranch:
 @pytest.mark.parametrize(
     ("theirs", "goes_over"), [(["0x00", "0xb1"], True), (["0x00", "0xd1", "0xd2"], False), (["0x00", "0xc1"], False)]
 )
+@pytest.mark.virtual_time
 async def test_node_switches_only_to_a_winning_branch(
     theirs: list[str], goes_over: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

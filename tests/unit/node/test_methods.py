@@ -20,6 +20,8 @@ from support import fake_engine
 from support.fake_engine.driver import FakeDriver
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 KEY = ApiKey("app", "00" * 32, ("read",), None, "").to_json()
 
 

@@ -95,6 +95,7 @@ async def test_client_that_is_only_just_starting_is_waited_for() -> None:
         await runner.cleanup()
 
 
+@pytest.mark.virtual_time
 async def test_client_that_never_answers_is_given_up(closed_port: int) -> None:
     with pytest.raises(RpcError, match=rf"127\.0\.0\.1:{closed_port}"):
         await connect_patiently(f"http://127.0.0.1:{closed_port}", timeout=0.2)

@@ -30,6 +30,8 @@ from support.fake_rpc import FakeRpc
 from support.key_services import program_service
 from support.samples import bft_addresses
 
+pytestmark = pytest.mark.virtual_time
+
 KINDS = ["validator", "account", "node", "tm"]
 
 

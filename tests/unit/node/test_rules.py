@@ -17,6 +17,8 @@ from support import rules_network
 from support.rules_network import RulesNetwork
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 DEPLOYER = rules_contract.deployment(1337).sender
 USERS = [f"0x{number:040x}" for number in range(0xA001, 0xA001 + 50)]
 

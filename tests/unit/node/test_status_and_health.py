@@ -27,6 +27,8 @@ from quorumkit.operations.waiting import startup_timeout, wait_until_complete
 from quorumkit.util.reporting import silent
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 
 def status(number: int = 1, state: State = "running", **fields: Any) -> NodeStatus:
     usual: dict[str, Any] = {"peers": 2, "expected_peers": 2, "block": 7, "pid": 100 + number, "role": "validator"}

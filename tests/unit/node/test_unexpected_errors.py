@@ -27,6 +27,8 @@ from quorumkit.node.program import Options, Program
 from support.logs import Log
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -21,6 +21,8 @@ from quorumkit.util.tasks import poll
 from support.goquorum_samples import network_of
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Runtime:
     """Nodes that wait for admission. Some members are unreachable."""

@@ -25,6 +25,8 @@ from support.fake_exchange_platform import ExchangingPlatform
 from support.fake_platform import FakePlatform
 from support.samples import identity_number, planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Case:
     """A network to be formed."""

@@ -41,7 +41,7 @@ from support.rules_network import RulesNetwork
 from support.samples import bft_addresses, planned, spec_of
 from support.waiting import until
 
-pytestmark = pytest.mark.usefixtures("in_tmp_path")
+pytestmark = [pytest.mark.usefixtures("in_tmp_path"), pytest.mark.virtual_time]
 
 ALIASES = {"node1": "bank", "node2": "insurer", "node3": "carrier"}
 

@@ -17,6 +17,8 @@ from support.fake_platform import FakePlatform
 from support.fake_storage_node import CONTRACT, SENDER, Chain, FakeNode, hash_of
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 
 async def run(*nodes: FakeNode | RpcError, timeout: float = 5) -> Verification:
     def connect(node: FakeNode | RpcError) -> FakeNode:

@@ -20,6 +20,8 @@ from quorumkit.util.reporting import silent
 from support.evm import Evm
 from support.fake_rpc import refusal
 
+pytestmark = pytest.mark.virtual_time
+
 KEYS = {"node1": "key1", "node2": "key2", "node3": "key3"}
 
 

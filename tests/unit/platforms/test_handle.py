@@ -13,7 +13,7 @@ from support.fake_platform import FakePlatform
 from support.fake_rpc import FakeRpc
 from support.samples import planned, spec_of
 
-pytestmark = pytest.mark.usefixtures("in_tmp_path")
+pytestmark = [pytest.mark.usefixtures("in_tmp_path"), pytest.mark.virtual_time]
 
 
 @pytest.fixture

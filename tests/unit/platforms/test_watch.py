@@ -19,6 +19,8 @@ from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.tasks import poll
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 
 def status(name: str, block: int = 0) -> NodeStatus:
     return NodeStatus(name, block=block)

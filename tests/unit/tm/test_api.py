@@ -21,6 +21,8 @@ from quorumkit.tm.enclave import Enclave, prove
 from quorumkit.tm.wire import decode_payload
 from support.transaction_managers import Running, network
 
+pytestmark = pytest.mark.virtual_time
+
 UNKNOWN = to_base64(bytes(64))
 PAYLOAD = to_base64(b"payload")
 

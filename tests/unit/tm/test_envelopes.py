@@ -18,6 +18,8 @@ from support.payloads import b64, compared, members_at, post, running
 from support.transaction_managers import network, places, write_names
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Wire:
     """Records the last request and response of each endpoint, and forges the responses in `forged`."""

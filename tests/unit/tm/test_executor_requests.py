@@ -26,6 +26,8 @@ from quorumkit.tm.store import Store, StoredDigest
 from support.transaction_managers import ManagerSite, Running, configure, network, places
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 UNKNOWN = base64.b64encode(bytes(64)).decode()
 
 

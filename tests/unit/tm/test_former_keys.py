@@ -14,6 +14,8 @@ from quorumkit.tm.members import keep_former, render_members
 from support.payloads import b64, compared, lose_store, post, received, running, send_every_form, transaction
 from support.transaction_managers import ManagerSite, places, rotate
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):

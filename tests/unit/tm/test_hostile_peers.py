@@ -25,6 +25,8 @@ from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.server import PrintableLines
 from quorumkit.tm.wire import Dialect, PartyInfo, encode_party_info
 
+pytestmark = pytest.mark.virtual_time
+
 OWN, THEIRS = generate_key_pair(), generate_key_pair()
 OWN_URL = "http://127.0.0.1:1/"
 

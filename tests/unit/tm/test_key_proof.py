@@ -11,6 +11,8 @@ from hypothesis import strategies as st
 from quorumkit.model.tm_keys import KeyPair, generate_key_pair
 from quorumkit.tm.enclave import CHALLENGE_LIFE, SCHEME, Challenges, Enclave, prove
 
+pytestmark = pytest.mark.virtual_time
+
 BODY = b'{"type":"ALL"}'
 
 

@@ -19,6 +19,8 @@ from quorumkit.tm.wire import encode_payloads
 from support.payloads import compared
 from support.transaction_managers import Running, network, places
 
+pytestmark = pytest.mark.virtual_time
+
 COUNT = 60
 
 

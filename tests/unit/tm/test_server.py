@@ -23,6 +23,8 @@ from support.ports import free_ports
 from support.transaction_managers import ManagerSite, configure, places
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 TLS = {
     "tlsservercert": "tls.pem",
     "tlsserverkey": "tls.key",
@@ -30,7 +32,6 @@ TLS = {
     "tlsclientkey": "tls.key",
     "tlsca": "ca.pem",
 }
-needs_openssl = pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl to make certificates with")
 
 
 @pytest.fixture
@@ -101,7 +102,6 @@ async def test_whitelist_admits_only_its_addresses(site: ManagerSite) -> None:
         assert [await status_of(f"{site.url}upcheck", source=each) for each in ("127.0.0.2", "127.0.0.1")] == [200, 403]
 
 
-@needs_openssl
 async def test_payloads_go_only_to_peers_of_the_same_authority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ours, theirs = authority(tmp_path / "ours"), authority(tmp_path / "theirs")
     sites = places(tmp_path, 3)
@@ -118,7 +118,6 @@ async def test_payloads_go_only_to_peers_of_the_same_authority(tmp_path: Path, m
             assert (await one.call("POST", "/send", {"payload": "AAAA", "to": [other.key]}))[0] == 503
 
 
-@needs_openssl
 async def test_certificate_with_another_key_is_reported(site: ManagerSite, tmp_path: Path) -> None:
     ca = authority(tmp_path / "ca")
     certify(ca, site.directory, "tls")

@@ -36,7 +36,7 @@ from support.payloads import (
 from support.transaction_managers import ManagerSite, Running, configure, network, places
 from support.waiting import until
 
-pytestmark = pytest.mark.costly
+pytestmark = [pytest.mark.costly, pytest.mark.virtual_time]
 
 
 @pytest.fixture(autouse=True)

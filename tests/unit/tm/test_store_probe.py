@@ -11,6 +11,8 @@ from quorumkit.tm.store import REPAIR, Store
 from quorumkit.tm.store_probe import StoreProbe
 from quorumkit.tm.wire import EncryptedPayload
 
+pytestmark = pytest.mark.virtual_time
+
 PAGE = 4096
 HEALTHY = {"damage": None, "failure": None}
 PAYLOADS = [

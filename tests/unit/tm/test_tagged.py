@@ -16,6 +16,8 @@ from support.payloads import TRANSACTION, b64, compared, members_at, post, recei
 from support.transaction_managers import configure, network, places, rotate
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
 import socket
 import ssl
 import subprocess
@@ -23,6 +22,9 @@ from quorumkit.node.http_api import HealthServer
 from quorumkit.platforms.ports import can_listen
 from quorumkit.util.http_server import LimitedServer, RateLimiter, ServerLimits, accepts_host
 from support.ports import free_ports
+from support.required import require
+
+pytestmark = pytest.mark.virtual_time
 
 BOUNDS = ServerLimits(first_request=0.3, resting=0.3, field=4096, connections=8)
 REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -195,8 +197,7 @@ def ends(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[ssl.SSLContext
     """The server's and the client's side of TLS."""
     if request.param == "http":
         return None
-    if shutil.which("openssl") is None:
-        pytest.skip("no openssl to make a certificate with")
+    require("openssl")
     key = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-keyout", "key.pem")
     made = ("openssl", "req", "-x509", *key, "-days", "2", "-subj", "/CN=localhost", "-out", "cert.pem")
     subprocess.run(made, cwd=tmp_path, check=True, capture_output=True)

@@ -17,6 +17,8 @@ from quorumkit.model.consensus import ConsensusSpec
 from quorumkit.model.node_record import PeerRecord
 from quorumkit.util.addresses import Enode
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Record:
     """The fields of a node record that this code reads."""

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-import itertools
 import socket
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -27,6 +25,8 @@ from quorumkit.model.node_record import NodeRecord
 from support.fake_comet import FakeComet
 from support.samples import planned, spec_of
 from support.waiting import until
+
+pytestmark = pytest.mark.virtual_time
 
 
 def record(hosts: dict[int, str] | None = None, *, members: int = 4, **consensus: Any) -> NodeRecord:
@@ -101,9 +101,6 @@ def names(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
         return [(0, 0, 0, "", (known[host], 0))]
 
     monkeypatch.setattr("asyncio.base_events.BaseEventLoop.getaddrinfo", looked_up)
-    monkeypatch.setattr(cometbft, "MIN_PAUSE", 0.005)
-    monkeypatch.setattr(cometbft, "MAX_PAUSE", 0.01)
-    monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 0.05)
     return known
 
 
@@ -114,8 +111,7 @@ async def dialing_peers(tmp_path: Path, own: NodeRecord) -> AsyncIterator[Dialle
     keeping = asyncio.create_task(dialled.dialing.maintain())  # before CometBFT listens
     async with comet.listening(tmp_path / "rpc.sock"):
         try:
-            async with asyncio.timeout(20):
-                yield dialled
+            yield dialled
         finally:
             keeping.cancel()
             await asyncio.gather(keeping, return_exceptions=True)
@@ -125,7 +121,8 @@ async def dialing_peers(tmp_path: Path, own: NodeRecord) -> AsyncIterator[Dialle
 async def test_connected_peers_are_counted_and_not_dialled(tmp_path: Path) -> None:
     async with dialing_peers(tmp_path, record()) as dialled:
         dialled.comet.connected = {peer(2), peer(3), peer(4), "a stranger"}
-        await until(lambda: len(dialled.counts) > 20)
+        await asyncio.sleep(2 * cometbft.REDIAL_DELAY)
+        assert set(dialled.counts) == {3}
         assert dialled.comet.dialled == []
 
 
@@ -144,7 +141,7 @@ async def test_moved_peer_is_dialled_at_its_new_address(tmp_path: Path, names: d
         assert dialled.messages == []
         del names["bank-2.bank"]
         looks = len(dialled.counts)
-        await until(lambda: len(dialled.counts) > looks + 5)
+        await until(lambda: len(dialled.counts) > looks + 2)
         names["bank-2.bank"] = "10.0.0.8"
         await until(lambda: len(dialled.peers) == 2)
         assert dialled.peers[1] == both | {f"{peer(3)}@10.0.0.8:5003"}
@@ -171,11 +168,7 @@ async def test_two_starting_nodes_connect_quickly(
 
 
 @pytest.mark.usefixtures("names")
-async def test_absent_peer_is_redialled_periodically(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    looks = itertools.count()
-    monkeypatch.setattr(cometbft, "time", SimpleNamespace(monotonic=lambda: float(next(looks))))
-    monkeypatch.setattr(cometbft, "REDIAL_DELAY", 10.0)
-    monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 10.0)
+async def test_absent_peer_is_redialled_periodically(tmp_path: Path) -> None:
 
     async with dialing_peers(tmp_path, record()) as dialled:
         await until(lambda: len(dialled.peers) == 2)
@@ -222,17 +215,14 @@ async def following_progress(
     task = asyncio.create_task(following.follow())
     async with comet.listening(tmp_path / "rpc.sock"):
         try:
-            async with asyncio.timeout(20):
-                yield reported, following
+            yield reported, following
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
 
 
 @pytest.fixture
-def comet(monkeypatch: pytest.MonkeyPatch) -> FakeComet:
-    monkeypatch.setattr(cometbft, "POLL_INTERVAL", 0.01)
-    monkeypatch.setattr(cometbft, "FIRST_POLL_INTERVAL", 0.01)
+def comet() -> FakeComet:
     comet = FakeComet()
     comet.addresses = [validator_address(key(10 + number)) for number in (2, 3, 4)] + ["DD"]
     return comet
@@ -277,11 +267,7 @@ async def test_syncing_node_is_not_in_sync(tmp_path: Path, comet: FakeComet) -> 
         ]
 
 
-async def test_node_replaying_old_blocks_is_not_in_sync(
-    tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(cometbft, "POLL_INTERVAL", 0.02)
-    monkeypatch.setattr(cometbft, "FIRST_POLL_INTERVAL", 0.02)
+async def test_node_replaying_old_blocks_is_not_in_sync(tmp_path: Path, comet: FakeComet) -> None:
     comet.where, comet.block_age = "8/0/1", 300.0
 
     async def trouble_at(reported: Reported, where: str) -> str | None:
@@ -303,25 +289,20 @@ async def test_node_replaying_old_blocks_is_not_in_sync(
         await play(reported, _)
 
 
-async def test_new_blocks_with_old_timestamps_count_as_new(
-    tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_new_blocks_with_old_timestamps_count_as_new(tmp_path: Path, comet: FakeComet) -> None:
     """The validators' clocks are slow, or were set back."""
-    monkeypatch.setattr(cometbft, "GAIN_TIMEOUT", -2.9)  # with a period of 1 s: 0.1 s
     comet.where, comet.block_age = "8/0/1", 300.0
 
     async with following_progress(tmp_path, comet, record(period=1)) as (reported, _):
-        for height in range(9, 60, 3):
+        for height in range(9, 150, 3):  # for longer than `GAIN_TIMEOUT` and three periods
             comet.where = f"{height}/0/1"
             await until(lambda height=height: reported.figures.get("consensus_height") == height)  # type: ignore[misc]
-            await asyncio.sleep(0.01)
         assert reported.standings[-1].trouble is None
 
 
 async def test_cause_of_a_slow_height_is_reported(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)  # with a period of 1 s: at once
     comet.where = "8/2/4"
     why = "height 8, round 2: 2 of 4 validators have given their first vote, not node4, validator DD"
 
@@ -340,10 +321,7 @@ async def test_cause_of_a_slow_height_is_reported(
         await until(lambda: reported.standings[-1].trouble is None and reported.figures["waits_for"] is None)
 
 
-async def test_store_lost_on_all_nodes_is_reported(
-    tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)
+async def test_store_lost_on_all_nodes_is_reported(tmp_path: Path, comet: FakeComet) -> None:
     comet.where = "1/2/4"
 
     class Geth:
@@ -356,15 +334,12 @@ async def test_store_lost_on_all_nodes_is_reported(
         await until(lambda: "geth still has 18 blocks" in (reported.figures.get("waits_for") or ""))
 
 
-async def test_idle_on_demand_chain_reports_no_problem(
-    tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)
-    monkeypatch.setattr(cometbft, "HEIGHT_TIMEOUT", 0.0)
+async def test_idle_on_demand_chain_reports_no_problem(tmp_path: Path, comet: FakeComet) -> None:
     comet.where = "8/0/2"
 
     async with following_progress(tmp_path, comet, record(period=0, blocks_on_demand=True)) as (reported, _):
-        await until(lambda: comet.asked.count("status") > 3)
+        await asyncio.sleep(2 * cometbft.HEIGHT_TIMEOUT)
+        assert comet.asked.count("status") > 3
         assert [standing.trouble for standing in reported.standings] == [None]
         comet.where = "8/0/4"
         await until(lambda: reported.standings[-1].trouble)

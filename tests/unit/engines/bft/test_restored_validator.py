@@ -34,6 +34,8 @@ from quorumkit.model.spec_file import parse_spec
 from support.light_blocks import FIRST, GENESIS, recorded
 from support.samples import endpoints_number, planned
 
+pytestmark = pytest.mark.virtual_time
+
 KEYS = list(FIRST)
 LOST, OTHERS = KEYS[0], KEYS[1:]
 
@@ -153,7 +155,7 @@ async def test_earlier_release_counts_if_cometbft_has_heard_no_later_height(
 
 async def test_validator_waits_while_too_few_answer(tmp_path: Path, record: NodeRecord) -> None:
     with pytest.raises(NodeError, match="may vote only once enough other nodes"):
-        await learn(tmp_path, record, {21004}, timeout=0.1)
+        await learn(tmp_path, record, {21004})
     assert (tmp_path / SIGNED).read_bytes() == signing_state(LAST_HEIGHT)
 
 
@@ -166,7 +168,7 @@ async def test_damaged_record_counts_as_lost(content: str, tmp_path: Path, recor
 async def test_node_with_blocks_starts_without_voting_and_restarts_once_others_answer(tmp_path, record):
     (tmp_path / SIGNED).unlink()
     (tmp_path / SIGNED).with_name("blockstore.db").mkdir()
-    await learn(tmp_path, record, set(), timeout=0.1)
+    await learn(tmp_path, record, set())
     assert (tmp_path / SIGNED).read_bytes() == signing_state(LAST_HEIGHT)
     records = iter([record.model_copy(update={"peers": ()}), record])  # an early backup learns of its peers later
     with pytest.raises(RestartNeededError):
@@ -215,7 +217,7 @@ async def test_store_without_the_first_blocks_is_kept_until_another_node_shows_t
     for height, able in ((9, set[int]()), (11, {21002, 21003})):  # no peer answers, or none has reached that height
         store = lose_chain(tmp_path, height=height, base=5)
         with pytest.raises(NodeError, match="only the blocks from height 5 on, and no other node"):
-            await find(tmp_path, record, able, timeout=0.1)
+            await find(tmp_path, record, able)
         assert store.exists()
         assert (tmp_path / CHAIN_LOST).exists()
     lose_chain(tmp_path, height=10, base=5)
@@ -226,7 +228,7 @@ async def test_store_without_the_first_blocks_is_kept_until_another_node_shows_t
 async def test_nodes_that_lost_all_blocks_start_no_new_chain(tmp_path: Path, record: NodeRecord) -> None:
     lose_chain(tmp_path, height=9).rmdir()
     with pytest.raises(NodeError, match="CometBFT has no blocks, and no other node"):
-        await find(tmp_path, record, set(), timeout=0.1)
+        await find(tmp_path, record, set())
     assert (tmp_path / CHAIN_LOST).exists()
     await find(tmp_path, record, {21004})
     assert not (tmp_path / CHAIN_LOST).exists()

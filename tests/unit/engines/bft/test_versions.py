@@ -30,6 +30,8 @@ from quorumkit.util.reporting import silent
 from support.rules_network import RulesNetwork
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 V0, V1, V2, V3 = (f"0.40.{patch}" for patch in range(4))
 READY = Versions("0.4.0", "1.17.11", V0, (V0, V1), V0)
 SWITCHED = replace(READY, cometbft=V1, agreed=V1)

@@ -13,7 +13,7 @@ from typing import Any, cast
 import pytest
 
 from quorumkit.engines.base import ClientEvents
-from quorumkit.engines.clique import driver, forks
+from quorumkit.engines.clique import forks
 from quorumkit.engines.clique.driver import CliqueDriver, CliqueMonitor
 from quorumkit.engines.clique.forks import ForkDetector, ForkSearch, Head
 from quorumkit.engines.geth_common import heads, peers
@@ -27,6 +27,8 @@ from quorumkit.model.node_record import NodeRecord
 from quorumkit.util.addresses import Endpoint
 from support.samples import planned, spec_of
 from support.waiting import until
+
+pytestmark = pytest.mark.virtual_time
 
 
 def record() -> NodeRecord:
@@ -89,7 +91,7 @@ class Client:
 async def doing(work: Awaitable[None]) -> AsyncGenerator[None]:
     task = asyncio.ensure_future(work)
     try:
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(60):
             yield
         assert not task.done(), task.exception()
     finally:
@@ -109,17 +111,14 @@ def maintain(client: Client, keeping: PeerUpdater, may_have: asyncio.Event) -> A
     return doing(keeping.maintain(cast("IpcRpc", client), may_have))
 
 
-async def test_peers_are_added_after_sealing_starts_however_slow(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(peers, "RETRY_DELAY", 0.01)
+async def test_peers_are_added_after_sealing_starts_however_slow() -> None:
     client, messages, may_have = Client(knows_peers=False), list[str](), asyncio.Event()
     client.fails = 2
 
     async with maintain(
         client, PeerUpdater(cast("Any", client), record(), lambda _, text: messages.append(text)), may_have
     ):
-        await asyncio.sleep(0.02)
+        await asyncio.sleep(5 * peers.RETRY_DELAY)
         assert client.done == []
         may_have.set()
         await until(lambda: len(client.done) == 2)
@@ -127,8 +126,7 @@ async def test_peers_are_added_after_sealing_starts_however_slow(
         assert messages == []  # these are its first peers
 
 
-async def test_remaining_peers_are_dialled_later_except_removed_peers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(peers, "RETRY_DELAY", 0.01)
+async def test_remaining_peers_are_dialled_later_except_removed_peers() -> None:
     client, may_have, before = Client(), asyncio.Event(), record()
     client.dials_in_two_steps, client.fails = True, 1
     may_have.set()
@@ -141,10 +139,7 @@ async def test_remaining_peers_are_dialled_later_except_removed_peers(monkeypatc
         assert time.monotonic() - began >= peers.SECOND_DIAL_DELAY
 
 
-async def test_moved_peer_is_redialled_and_removed_peer_is_dropped(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(peers, "OLD_ADDRESS_INTERVAL", 0.01)
+async def test_moved_peer_is_redialled_and_removed_peer_is_dropped() -> None:
     client, messages, may_have = Client(), list[str](), asyncio.Event()
     before = record()
     client.connected = {before.peers[0].enode.key}
@@ -154,7 +149,7 @@ async def test_moved_peer_is_redialled_and_removed_peer_is_dropped(
     keeping = PeerUpdater(cast("Any", client), before, lambda _, text: messages.append(text))
     async with maintain(client, keeping, may_have):
         keeping.update_record(moved(before, "10.0.0.9"))
-        await asyncio.sleep(0.05)
+        await asyncio.sleep(5 * peers.OLD_ADDRESS_INTERVAL)
         assert client.done == []  # it reconnected by itself
         client.connected = set()
         await until(lambda: client.done)
@@ -180,7 +175,7 @@ class Subscribed:
     async def subscribe(self, *params: object, namespace: str = "eth") -> AsyncGenerator[object]:
         for change in self.changes:
             yield change
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(peers.MIN_PEER_PAUSE)
         raise RpcError("gone")
 
 
@@ -192,8 +187,7 @@ async def test_heads_are_followed_until_disconnect_or_garbage(torn: object) -> N
     assert report.seen == [("on_first_head", (5, "0x05")), ("on_head", (6, "0x06"))]
 
 
-async def test_peers_are_counted_on_events_and_periodically(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(peers, "MIN_PEER_PAUSE", 0.01)
+async def test_peers_are_counted_on_events_and_periodically() -> None:
     report = Reported()
     await follow_peers(cast("IpcRpc", Subscribed("added", "dropped")), report.on_peers)
     assert [values for _, values in report.seen][:2] == [(0,), (2,)]
@@ -223,9 +217,8 @@ class Opening:
     ],
 )
 async def test_account_is_unlocked_or_the_client_refused(
-    password: str, outcome: tuple[str, object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    password: str, outcome: tuple[str, object], tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(driver, "_RETRY_DELAY", 0.01)
     (tmp_path / PASSWORD).parent.mkdir(parents=True, exist_ok=True)
     (tmp_path / PASSWORD).write_text(password)
     report, client = Reported(), Opening()

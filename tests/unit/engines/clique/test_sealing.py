@@ -23,6 +23,8 @@ from quorumkit.node.state import RunningState
 from support.samples import planned, spec_of
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 
 def record(kind: str = "clique", *, role: str = "validator") -> NodeRecord:
     engine = "geth" if kind == "clique" else "goquorum"

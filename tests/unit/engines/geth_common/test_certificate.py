@@ -20,6 +20,8 @@ from support.fake_geth import FakeGeth
 from support.samples import planned, spec_of
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 DAY = 24 * 3600
 
 

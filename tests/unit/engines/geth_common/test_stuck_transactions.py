@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
+
 from quorumkit.engines.geth_common import stuck_transactions
 from quorumkit.engines.geth_common.stuck_transactions import publish_stuck_transactions
 from quorumkit.engines.node_files import record_of
@@ -12,6 +14,8 @@ from quorumkit.util.tasks import background_tasks
 from support.json_rpc_socket import json_rpc_socket
 from support.samples import planned, spec_of
 from support.waiting import until
+
+pytestmark = pytest.mark.virtual_time
 
 HASH, SENDER = "0x" + "ab" * 32, "0x" + "cd" * 20
 

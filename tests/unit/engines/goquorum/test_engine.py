@@ -23,6 +23,8 @@ from quorumkit.model.network import Network
 from quorumkit.util.addresses import Enode
 from support.goquorum_samples import network_of
 
+pytestmark = pytest.mark.virtual_time
+
 GOQUORUM = engine_profile("goquorum")
 DRIVER = driver_of("goquorum")
 KINDS = ["qbft", "ibft", "raft", "clique"]

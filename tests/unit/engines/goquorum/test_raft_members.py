@@ -11,6 +11,8 @@ from quorumkit.engines.base import ConsensusStatus
 from quorumkit.engines.goquorum.raft import parse_raft_status, raft_status
 from quorumkit.errors import RpcError
 
+pytestmark = pytest.mark.virtual_time
+
 
 def member(number: int, role: str = "verifier", *, active: bool = True) -> dict[str, Any]:
     return {"raftId": number, "nodeId": f"key{number}", "role": role, "nodeActive": active}

@@ -27,6 +27,8 @@ from support.fake_platform import FakePlatform
 from support.fake_storage_node import Chain, FakeNode
 from support.samples import fixed_addresses, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 SOMEBODY = "0x52908400098527886E0F7030069857D2E4169EE7"
 ETHER = 10**18
 

@@ -34,6 +34,8 @@ from support.fake_platform import FakePlatform
 from support.forking_client import Client
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Bank:
     """Three nodes with instant finality, and their checker."""

@@ -15,7 +15,7 @@ from quorumkit.util.reporting import silent
 from support.fake_platform import FakePlatform
 from support.samples import identity_number, planned, spec_of
 
-pytestmark = pytest.mark.usefixtures("in_tmp_path")
+pytestmark = [pytest.mark.usefixtures("in_tmp_path"), pytest.mark.virtual_time]
 
 
 def member_among(*signatures: int) -> OpenNetwork:

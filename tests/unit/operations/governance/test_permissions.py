@@ -21,7 +21,7 @@ from support.fake_platform import FakePlatform
 from support.rules_network import RulesNetwork
 from support.samples import planned, spec_of
 
-pytestmark = pytest.mark.usefixtures("in_tmp_path")
+pytestmark = [pytest.mark.usefixtures("in_tmp_path"), pytest.mark.virtual_time]
 
 USERS = [f"0x{number:040x}" for number in range(0xA001, 0xA001 + 52)]
 ALICE, BOB = USERS[:2]

@@ -14,6 +14,8 @@ from quorumkit.operations.governance import resume
 from support.fake_platform import FakePlatform
 from support.fake_rpc import refusal
 
+pytestmark = pytest.mark.virtual_time
+
 Capture = pytest.CaptureFixture[str]
 
 

@@ -28,6 +28,8 @@ from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 from support.voting_chain import Chain
 
+pytestmark = pytest.mark.virtual_time
+
 
 def network_of(validators: int, observers: int = 2, **fields: Any) -> tuple[Network, FakePlatform, Chain]:
     network = planned(spec_of(validators, observers, **fields))
@@ -121,8 +123,8 @@ async def test_votes_stay_open_at_a_timeout_and_are_withdrawn_at_an_interrupt() 
     chain.validators.append("0x" + "f" * 40)  # another operator's validator, which does not vote
     chain.validators.append("0x" + "e" * 40)
     chain.deaf = {"node4"}
-    with pytest.raises(WaitTimeoutError, match=r"node5: not voted in after 0.3 s; a change needs 4 votes, and has 3"):
-        await changed(platform, "node5", wait=True, timeout=0.3)
+    with pytest.raises(WaitTimeoutError, match=r"node5: not voted in after 0.003 s; a change needs 4 votes, and has 3"):
+        await changed(platform, "node5", wait=True, timeout=0.003)
     chain.next_block()
     assert len(chain.votes) == 3
     chain.votes = {}

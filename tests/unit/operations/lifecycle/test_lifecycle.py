@@ -37,6 +37,8 @@ from support.fake_platform import FakePlatform, echo_console
 from support.fake_storage_node import Chain, FakeNode
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture(autouse=True)
 def checked(monkeypatch: pytest.MonkeyPatch) -> list[str]:

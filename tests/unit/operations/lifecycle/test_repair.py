@@ -12,6 +12,8 @@ from support.fake_platform import FakePlatform
 from support.fake_rpc import refusal
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture
 def platform(in_tmp_path):

@@ -29,7 +29,7 @@ from quorumkit.util.reporting import silent
 from support.fake_platform import FakePlatform
 from support.samples import fixed_addresses, spec_of
 
-pytestmark = pytest.mark.costly
+pytestmark = [pytest.mark.costly, pytest.mark.virtual_time]
 
 OLD, NEW = "1.13.14", "1.13.15"
 

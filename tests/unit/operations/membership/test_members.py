@@ -30,7 +30,7 @@ from support.fake_platform import FakePlatform
 from support.samples import endpoints_number, fixed_addresses, identity_number, planned, spec_of
 from support.voting_chain import Chain
 
-pytestmark = pytest.mark.costly
+pytestmark = [pytest.mark.costly, pytest.mark.virtual_time]
 
 
 class DirectoryPlatform(FakePlatform):

@@ -25,6 +25,8 @@ from support.ports import free_ports
 from support.samples import planned, spec_of
 from support.voting_chain import Chain
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Pods(RemoteNodes):
     """Fake pods."""

@@ -15,6 +15,8 @@ from quorumkit.operations.privacy.finality import void_motions
 from quorumkit.util.reporting import silent
 from support.fake_parties import FakeParties
 
+pytestmark = pytest.mark.virtual_time
+
 VOIDED = "the parties have voted to go on without this transaction"
 
 

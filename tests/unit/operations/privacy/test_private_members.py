@@ -19,6 +19,8 @@ from quorumkit.util.reporting import silent
 from support.fake_parties import FakeParties
 from support.fake_rpc import refusal
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture
 def bank(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeParties:

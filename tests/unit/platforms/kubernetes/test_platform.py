@@ -28,6 +28,8 @@ from quorumkit.util.reporting import silent
 from support.paths import DATA
 from support.samples import identity_number, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 NODES = 3
 HELM_FLAGS: dict[str, dict[str, list[str]]] = json.loads((DATA / "helm-flags.json").read_bytes())
 """The flags of each Helm command by version, from `helm COMMAND --help`, plus `template --validate`, which Helm 4

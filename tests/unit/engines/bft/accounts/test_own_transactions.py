@@ -18,6 +18,8 @@ from quorumkit.ethereum.transaction_status import receipt_or_reason
 from support.json_rpc_socket import json_rpc_socket
 from support.samples import planned, spec_of
 
+pytestmark = pytest.mark.virtual_time
+
 KEY = AccountKey.fresh()
 CALL = {"from": KEY.account, "to": KEY.account, "gas": "0x5208", "data": "0x"}
 

@@ -30,6 +30,8 @@ from quorumkit.model.node_keys import KEYSTORE, PASSWORD, generate_secrets, load
 from quorumkit.util.unix_sockets import short_socket_path
 from support.signing import SigningNode
 
+pytestmark = pytest.mark.virtual_time
+
 CHAIN = 1337
 KEY = AccountKey(b"\x11" * 32)
 ADDRESS = "0x" + KEY.address.hex()

@@ -16,6 +16,8 @@ from quorumkit.engines.bft.bridge.abci_server import Handler, Server, WireError,
 from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.util.unix_sockets import short_socket_path
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Client:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

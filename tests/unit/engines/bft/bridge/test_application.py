@@ -19,6 +19,8 @@ from quorumkit.engines.bft.bridge.proposal import Instant, decode_proposal, enco
 from support.bft_payloads import payload
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 START = 1_000_000
 MEMBER = "ab" * 20
 FROM_OTHERS = 7  # transactions

@@ -20,6 +20,8 @@ from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.engines.bft.validators.validator_contract import ADDRESS
 from support.fake_geth import GAS_LIMIT, GAS_OF_EACH, FakeGeth, Refusal, Store, ends_once, running
 
+pytestmark = pytest.mark.virtual_time
+
 NOBODY = "0x" + "00" * 20
 
 

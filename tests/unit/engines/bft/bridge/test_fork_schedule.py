@@ -18,6 +18,8 @@ from support.evm import Evm
 from support.fake_geth import Refusal, Store, running
 from support.rules_network import RULES
 
+pytestmark = pytest.mark.virtual_time
+
 OWN = "0x" + "a1" * 20
 SEATS = {validator_contract.ADDRESS: validator_contract.genesis_account([validator_contract.Validator(OWN, b"1" * 32)])}
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 from eth_account import Account
 
 from quorumkit.engines.bft.bridge import permissions as permissions_module
@@ -16,6 +17,8 @@ from quorumkit.ethereum.signed import Addresses
 from quorumkit.util.tasks import background_tasks
 from support.json_rpc_socket import json_rpc_socket
 from support.waiting import until
+
+pytestmark = pytest.mark.virtual_time
 
 ALICE, BOB, CAROL = (Account.from_key(bytes([number]) * 32) for number in (1, 2, 3))
 TO = "0x" + "11" * 20

@@ -26,6 +26,8 @@ from quorumkit.util.tasks import background_tasks
 from support.json_rpc_socket import json_rpc_socket
 from support.waiting import until
 
+pytestmark = pytest.mark.virtual_time
+
 ALL = 10_000
 
 

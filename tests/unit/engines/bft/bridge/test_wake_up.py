@@ -12,6 +12,8 @@ from aiohttp import web
 from quorumkit.engines.bft.bridge.mempool import Mempool, WakeUp, is_wake_up, wake_up
 from quorumkit.errors import RpcError
 
+pytestmark = pytest.mark.virtual_time
+
 
 def test_wake_up_is_valid_for_two_heights() -> None:
     sent = wake_up(10)

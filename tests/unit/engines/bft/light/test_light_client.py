@@ -41,6 +41,8 @@ from quorumkit.util.addresses import Enode
 from support.fake_geth import FakeGeth
 from support.light_blocks import CHAIN, FIRST, GENESIS, RECORDED, recorded
 
+pytestmark = pytest.mark.virtual_time
+
 
 def accept(commit: Any, validators: Any, known: Mapping[bytes, int] = FIRST) -> Signed:
     return verify(parse(commit, validators), known, chain_id=CHAIN, now=2e9)
@@ -286,9 +288,7 @@ def _status(height: int) -> dict[str, Any]:
 
 @pytest.mark.usefixtures("near")
 @pytest.mark.parametrize("at", ["status", "commit"])
-def test_silent_member_delays_nothing(at: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(light, "_TIMEOUT", 0.1)
-    monkeypatch.setattr(light, "_FETCH_BLOCK_TIMEOUT", 0.1)
+def test_silent_member_delays_nothing(at: str) -> None:
     members = Members({"http://a": (34, 1), "http://b": (34, 1), "http://slow": (34, 1)})
 
     async def ask(url: str, method: str, params: Mapping[str, Any]) -> Any:
@@ -303,12 +303,11 @@ def test_silent_member_delays_nothing(at: str, monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.usefixtures("near")
-def test_two_slow_members_are_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(light, "_FETCH_BLOCK_TIMEOUT", 0.01)
+def test_two_slow_members_are_waited_for() -> None:
     members = Members({"http://a": (34, 1), "http://b": (34, 1)})
 
     async def ask(url: str, method: str, params: Mapping[str, Any]) -> Any:
-        await asyncio.sleep(0.05 if method == "commit" else 0)
+        await asyncio.sleep(light._FETCH_BLOCK_TIMEOUT + 1 if method == "commit" else 0)
         return await members.ask(url, method, params)
 
     assert asyncio.run(find_state_sync(GENESIS, ["http://a", "http://b"], ask)) is not None
@@ -544,8 +543,7 @@ def test_node_behind_pruned_history_uses_state_sync(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("near")
-def test_running_node_notices_that_it_fell_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sync, "POLL_INTERVAL", 0.02)
+def test_running_node_notices_that_it_fell_behind(tmp_path: Path) -> None:
     directory = node(tmp_path)
     with_blocks(directory)
     remembered = CommittedFile(directory / COMMITTED_FILE)
@@ -555,12 +553,12 @@ def test_running_node_notices_that_it_fell_behind(tmp_path: Path, monkeypatch: p
 
     async def test() -> None:
         noticing = asyncio.create_task(sync.restart_when_behind(directory, lambda: record, members.ask))
-        while len(members.asked) < 3:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+        await asyncio.sleep(3.5 * sync.POLL_INTERVAL)
+        assert len(members.asked) >= 3
         assert not noticing.done(), "the others have its next block"
         members.heights = {"http://a.example:7001": (34, 20)}
         with pytest.raises(RestartNeededError, match="after height 3"):
-            await asyncio.wait_for(noticing, 5)
+            await asyncio.wait_for(noticing, 2 * sync.POLL_INTERVAL)
 
     asyncio.run(test())
     assert sync.was_offline(directory, 1)

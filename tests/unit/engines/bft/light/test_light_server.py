@@ -25,6 +25,8 @@ from quorumkit.util.addresses import Endpoint
 from quorumkit.util.http_server import RateLimiter
 from support.ports import free_ports
 
+pytestmark = pytest.mark.virtual_time
+
 STATUS = {
     "node_info": {"network": "quorumkit-1", "listen_addr": "tcp://10.0.0.1:26656", "moniker": "node1"},
     "sync_info": {
