@@ -22,6 +22,7 @@ compile := $(bin)/uv pip compile --quiet --universal --no-strip-extras --python-
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-12s %s\n", $$1, $$2 }'
 
+up: setup_options = --fetch-go-modules
 up: setup ## Start five nodes in ./mynet and verify them (N=5 DIR=mynet)
 	@$(bin)/quorumkit up -n $(N) --verify $(DIR)
 
@@ -94,7 +95,7 @@ release: setup-dev ## Build the packages in ./dist and check them (TAG=v0.1.0, A
 	@$(bin)/python scripts/release.py $(if $(TAG),--tag $(TAG)) $(if $(filter 1,$(ALLOW_OUTDATED)),--allow-outdated)
 
 setup: # installs the packages for `up`
-	@$(call set_up)
+	@$(call set_up,$(setup_options))
 
 setup-dev: # installs the packages for `test` and `lint`
 	@$(call set_up,--dev)

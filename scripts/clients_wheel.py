@@ -21,7 +21,6 @@ import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from importlib.resources import files
 from pathlib import Path
 
 from quorumkit import __version__
@@ -30,7 +29,10 @@ from quorumkit.engines.bft.install import COMETS, GETH
 from quorumkit.engines.binaries import CLIENTS_LIST, CLIENTS_PACKAGE, go_modules, packaged_name
 from quorumkit.engines.clique.install import GETH as CLIQUE_GETH
 from quorumkit.engines.geth_common.install import SERVER
-from quorumkit.engines.go_build import GO_ARCHITECTURES, GoProgram, build, c_compiler, lacks_c, links_c, read_kept
+from quorumkit.engines.go_build import build
+from quorumkit.engines.go_cache import lacks_c, read_kept
+from quorumkit.engines.go_flags import c_compiler, links_c
+from quorumkit.engines.go_program import GO_ARCHITECTURES, GoProgram, write_source
 from quorumkit.errors import EngineError
 from quorumkit.util.files import to_json
 from quorumkit.util.reporting import silent
@@ -216,8 +218,7 @@ def source_modules(program: GoProgram, binary: Path) -> list[SourceModule]:
     """
     linked = [f"{each.path}@{each.version}" for each in go_modules(binary) if each.version.startswith("v")]
     with tempfile.TemporaryDirectory() as folder:
-        for name in ("go.mod", "go.sum"):
-            (Path(folder) / name).write_bytes(files(program.module).joinpath(name).read_bytes())
+        write_source(program, Path(folder))
         listed = _go("mod", "download", "-json", *linked, folder=folder)
     return [
         SourceModule(f"{each['Path']} {each['Version']}", each["Sum"], Path(each["Dir"])) for each in _documents(listed)

@@ -1,5 +1,5 @@
 """Runs `go test` or `go vet` in rpc/, with the flags of Quorumkit's own builds. Go then reuses the packages that it
-compiled for geth, which saves minutes. Does nothing if no recent Go is on PATH.
+compiled for geth, which saves minutes. Does nothing if no supported Go is on PATH.
 
     .venv/bin/python scripts/go.py test ./...
 """
@@ -12,7 +12,8 @@ import tempfile
 from pathlib import Path
 
 from quorumkit.engines.geth_common.install import SERVER
-from quorumkit.engines.go_build import flags_for, go_on_path, links_c
+from quorumkit.engines.go_flags import flags_for, links_c
+from quorumkit.engines.go_toolchain import go_on_path, supported
 
 MODULE = Path(__file__).resolve().parent.parent / "rpc"
 
@@ -20,12 +21,13 @@ MODULE = Path(__file__).resolve().parent.parent / "rpc"
 def main(command: str, *arguments: str) -> int:
     go = go_on_path(SERVER.oldest_go)
     if go is None:
-        print(f"go {command}: skipped, as PATH has no Go {'.'.join(map(str, SERVER.oldest_go))} or newer")
+        print(f"go {command}: skipped, as PATH has no {supported(SERVER.oldest_go)}")
         return 0
     with tempfile.TemporaryDirectory() as folder:
         flags, environment = flags_for(SERVER, go, Path(folder), c=links_c(Path(folder)))
     if command == "test":
         flags.append("-vet=off")  # `make lint` runs it
+        flags.append("-exec=env -u GOGC -u GOMEMLIMIT")  # these are for the compiler, not for the tests
     return subprocess.run(
         [go.command, command, *flags, *arguments], cwd=MODULE, env=environment, check=False
     ).returncode

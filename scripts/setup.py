@@ -3,6 +3,7 @@
     python3 scripts/setup.py           to run Quorumkit
     python3 scripts/setup.py --dev     to work on it: linters and tests too
     --venv DIR                         another directory than .venv
+    --fetch-go-modules                 download geth's source meanwhile, for the first `quorumkit up`
 
 Needs only Python's standard library.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import hashlib
+import os
 import shutil
 import subprocess
 import sys
@@ -18,7 +20,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -30,30 +32,55 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--dev", action="store_true")
     parser.add_argument("--venv", type=Path, default=ROOT / ".venv")
+    parser.add_argument("--fetch-go-modules", action="store_true")
     arguments = parser.parse_args()
     lock = DEV_LOCK if arguments.dev else LOCK
     venv = arguments.venv.absolute()
-    python, stamp = venv / "bin/python", venv / "installed"
+    stamp = venv / "installed"
     if stamp.exists() and stamp.read_text() in {_state(LOCK) if lock == LOCK else "", _state(DEV_LOCK)}:
         return
+    with _fetching_go_modules() if arguments.fetch_go_modules and shutil.which("go") else nullcontext():
+        _install(venv, lock)
+    stamp.write_text(_state(lock))
+
+
+@contextmanager
+def _fetching_go_modules() -> Iterator[None]:
+    """Downloads geth's modules in the background, as installing uses only one processor. Ignores errors, and does not
+    wait for the end: the build fetches what is missing."""
+    with subprocess.Popen(
+        ["go", "list", "-deps", "tool"],
+        cwd=ROOT / "rpc",
+        env=os.environ | {"GOFLAGS": "-mod=readonly", "GOWORK": "off", "GOTOOLCHAIN": "local"},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    ) as process:
+        try:
+            yield
+        finally:
+            process.terminate()
+
+
+def _install(venv: Path, lock: Path) -> None:
+    python = venv / "bin/python"
     if not _runs(python, "import pip"):
-        with _progress(f"making {arguments.venv.name}") as show:
+        with _progress(f"making {venv.name}") as show:
             if venv.exists():
                 shutil.rmtree(venv)
             _run([sys.executable, "-m", "venv", str(venv)], show)
     packages = sum("==" in line for line in lock.read_text().splitlines())
     pip = [str(python), "-m", "pip", "install", "--disable-pip-version-check", "--no-input", "--progress-bar", "off"]
     with _progress(f"installing {packages} packages") as show:
-        if not (arguments.dev and _installed_with_uv(python, pip)):
+        if not _installed_with_uv(python, pip, lock):
             _run([*pip, "--require-hashes", "-r", str(lock)], show)
     with _progress("installing quorumkit") as show:
         _run([*pip, "--no-deps", "--no-build-isolation", "--no-index", "-e", str(ROOT)], show)
-    stamp.write_text(_state(lock))
 
 
-def _installed_with_uv(python: Path, pip: list[str]) -> bool:
-    """Installs the packages for development with uv, which needs a sixth of pip's time. Returns False if that failed,
-    for example because only pip knows the package index."""
+def _installed_with_uv(python: Path, pip: list[str], lock: Path) -> bool:
+    """Installs the packages with uv, which needs a sixth of pip's time. Returns False if that failed, for example
+    because only pip knows the package index."""
     lines = DEV_LOCK.read_text().splitlines()
     start = next(number for number, line in enumerate(lines) if line.startswith("uv=="))
     end = next(number for number in range(start, len(lines)) if not lines[number].endswith("\\"))
@@ -63,7 +90,7 @@ def _installed_with_uv(python: Path, pip: list[str]) -> bool:
         command = [str(python), "-m", "uv", "pip", "install", "--python", str(python), "--require-hashes", "-r"]
         return all(
             subprocess.run(each, capture_output=True, check=False).returncode == 0
-            for each in ([*pip, "--require-hashes", "-r", str(only_uv)], [*command, str(DEV_LOCK)])
+            for each in ([*pip, "--require-hashes", "-r", str(only_uv)], [*command, str(lock)])
         )
 
 

@@ -8,30 +8,20 @@ import importlib.util
 import json
 import mmap
 import os
-import platform
 import re
 import shutil
 import subprocess
-import sys
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quorumkit import __version__
 from quorumkit.engines.base import Binary, Installer, installer_of
-from quorumkit.engines.go_build import (
-    WHEEL_SHA256,
-    GoProgram,
-    build,
-    find_built,
-    go_on_path,
-    keep,
-    lacks_c,
-    program_path,
-    read_kept,
-    remove_unused,
-)
+from quorumkit.engines.go_build import build
+from quorumkit.engines.go_cache import find_built, keep, lacks_c, read_kept, remove_unused
+from quorumkit.engines.go_program import GoProgram, program_path
+from quorumkit.engines.go_toolchain import go_on_path, supported, wheel_digest
 from quorumkit.errors import EngineError, RuntimeUnavailableError
 from quorumkit.model.engine import EngineProfile
 from quorumkit.model.node_record import NodeRecord
@@ -252,6 +242,8 @@ class GoInstaller:
         self._what_for = what_for
         self.cometbft: Sequence[str] = ()
         """See `EngineSpec.cometbft`."""
+        self.nodes: Sequence[Path] | None = None
+        """See `only_for`. None stands for any network."""
         self._check_helper = check_beside
         self.build_room: int | None = client.room + sum(program.room for program in helpers)
 
@@ -279,7 +271,8 @@ class GoInstaller:
             name: each if isinstance(each, Binary) else find_installed(self._for_machine(each), each.version)
             for name, each in self.helpers_for(override).items()
         }
-        if client is None or (None in helpers.values() and not alone):
+        lacks_helper = any(found is None and not self.is_optional(name) for name, found in helpers.items())
+        if client is None or (lacks_helper and not alone):
             return None
         return replace(client, helpers={name: binary for name, binary in helpers.items() if binary})
 
@@ -292,12 +285,10 @@ class GoInstaller:
     def install(
         self, version: str, *, override: Path | None = None, image: str | None = None, progress: Progress
     ) -> Binary:
-        if found := self.find(version, override=override):
+        found = self.find(version, override=override)
+        missing = self.missing_helpers(override)
+        if found and not missing:
             return found
-        helpers = [
-            self._for_machine(each) for each in self.helpers_for(override).values() if isinstance(each, GoProgram)
-        ]
-        missing = [program for program in helpers if find_installed(program, program.version) is None]
         if override is None and find_installed(self._client, version) is None:
             if minor_line(version) != (line := minor_line(self._client.version)):
                 raise EngineError(
@@ -311,9 +302,18 @@ class GoInstaller:
             return found
         raise EngineError("the built programs were deleted from the cache in the meantime", hint="try again")
 
+    def missing_helpers(self, client: Path | None) -> list[GoProgram]:
+        """Returns the helper programs that `install` would build. `client` is the user's own."""
+        wanted = [self._for_machine(each) for each in self.helpers_for(client).values() if isinstance(each, GoProgram)]
+        return [program for program in wanted if find_installed(program, program.version) is None]
+
     def helpers_for(self, client: Path | None) -> dict[str, Helper]:
         """Returns the helper programs by name. `client` is the user's own."""
         return {program.name: self.helper_for(program, client) for program in self._helpers}
+
+    def is_optional(self, name: str) -> bool:
+        """Returns whether `find` does without that helper program, as only some networks need it."""
+        return False
 
     def helper_for(self, program: GoProgram, client: Path | None) -> Helper:
         """Returns a helper program: next to the user's client, or else the installed one, or from PATH."""
@@ -333,6 +333,15 @@ def installer_for(network: NetworkSpec | NodeRecord, cometbft: Sequence[str] | N
     installer = installer_of(network.engine.kind, network.consensus.kind)
     chosen = network.engine.cometbft if cometbft is None else cometbft
     return installer.choosing(chosen) if chosen and isinstance(installer, GoInstaller) else installer
+
+
+def only_for(nodes: Iterable[Path], installer: Installer) -> Installer:
+    """Returns an installer that leaves out the optional programs which the nodes in these directories do not need."""
+    if not isinstance(installer, GoInstaller):
+        return installer
+    other = copy.copy(installer)
+    other.nodes = [*nodes]
+    return other
 
 
 def find_installed(program: GoProgram, version: str) -> Binary | None:
@@ -373,13 +382,13 @@ def _state_in_cache(program: GoProgram, what_for: str) -> Finding:
 def _go(programs: Sequence[GoProgram]) -> Finding:
     client, first = programs[0], max(program.oldest_go for program in programs)
     toolchain = go_on_path(first)
-    if toolchain:
+    if toolchain and toolchain.has_known_fixes:
         return Finding("go", "ok", f"{toolchain.version} at {toolchain.command}")
-    oldest = ".".join(map(str, first))
-    if sys.platform == "linux" and platform.machine() in WHEEL_SHA256:
-        return Finding("go", "note", f"no Go {oldest} or newer on PATH", "downloaded when needed")
-    instead = f"install Go, or select a {client.name} {client.version} with --engine-binary"
-    return Finding("go", "missing", f"no Go {oldest} or newer on PATH", instead)
+    text = f"{toolchain.version} lacks security fixes" if toolchain else f"no {supported(first)} on PATH"
+    if wheel_digest():
+        return Finding("go", "note", text, "a compiler is downloaded when needed")
+    instead = f"install the latest {supported(first)}, or select a {client.name} {client.version} with --engine-binary"
+    return Finding("go", "note" if toolchain else "missing", text, instead)
 
 
 # Reads the Go modules that a binary was built from, which the Go linker writes into it. Pure, and needs no Go

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.engines.base import installer_of
-from quorumkit.engines.go_build import hold
+from quorumkit.engines.go_cache import hold
 from quorumkit.errors import EngineError, PortError, UsageError
 from quorumkit.membership.link_access import read_access
 from quorumkit.membership.link_problems import LinkProblems

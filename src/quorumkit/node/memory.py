@@ -10,29 +10,20 @@ from pathlib import Path
 import psutil
 
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.util.control_groups import CONTAINER_LIMITS, container_limit
 
 POLL_INTERVAL = 5.0
 """Minimum seconds between two measurements."""
 
-_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
-"""Files with a container's own memory limit, for both versions of control groups."""
 CLIENTS_SHARE = 0.4
 
 
-def clients_limit(limits: Iterable[Path] = _LIMITS) -> str | None:
+def clients_limit(limits: Iterable[Path] = CONTAINER_LIMITS) -> str | None:
     """The value of `GOMEMLIMIT` for clients in this container, in bytes; None if the container has no limit. By default
     Go lets garbage grow to the size of the live heap, and the kernel would kill a client that could still have freed
     memory."""
     limit = container_limit(limits)
     return None if limit is None else str(int(limit * CLIENTS_SHARE))
-
-
-def container_limit(limits: Iterable[Path] = _LIMITS) -> int | None:
-    """Returns this container's memory limit in bytes. Without a limit, it is None or more than the machine has."""
-    for path in limits:
-        with contextlib.suppress(OSError, ValueError):
-            return int(path.read_text())
-    return None
 
 
 class MemoryUsage:

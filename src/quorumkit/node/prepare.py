@@ -15,7 +15,7 @@ from pathlib import Path
 
 from quorumkit.engines.base import CHAIN_LOST, Binary, Engine, engine_of
 from quorumkit.engines.binaries import installer_for
-from quorumkit.engines.go_build import hold
+from quorumkit.engines.go_cache import hold
 from quorumkit.engines.node_files import check_state_scheme
 from quorumkit.engines.process_spec import PartSpec, ProcessSpec, TaskContext, TaskSpec, client_of
 from quorumkit.engines.transaction_managers import manager_of

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.binaries import GoInstaller, installer_for
-from quorumkit.engines.go_build import GO_ARCHITECTURES, is_this_machine
+from quorumkit.engines.go_program import GO_ARCHITECTURES, is_this_machine
 from quorumkit.errors import EngineError, RuntimeUnavailableError
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.commands import docker

@@ -16,7 +16,7 @@ from quorumkit.util.reporting import silent
 
 SPEC = parse_spec({"name": "bank"})
 FAKE_GO = """#!/bin/sh
-test "$1" = env && echo go1.26.0 && exit
+test "$1" = env && echo go1.26.8 && exit
 test "$1" = mod && exit
 test "$1" = list && echo "$3 v0.40.0" && exit
 while test "$1" != -o; do shift; done

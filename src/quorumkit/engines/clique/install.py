@@ -7,7 +7,7 @@ from dataclasses import replace
 from quorumkit.engines.base import Installer
 from quorumkit.engines.binaries import GoInstaller
 from quorumkit.engines.geth_common.install import PROFILE, SERVER, check_named, check_server
-from quorumkit.engines.go_build import GoProgram
+from quorumkit.engines.go_program import GoProgram
 
 GETH = GoProgram(
     name="geth",

@@ -11,7 +11,7 @@ from pathlib import Path
 from quorumkit.engines.base import Binary
 from quorumkit.engines.binaries import check_binary, go_modules
 from quorumkit.engines.geth_common.json_rpc import RPC_SERVER
-from quorumkit.engines.go_build import GoProfile, GoProgram, source_of
+from quorumkit.engines.go_program import GoProfile, GoProgram, source_of
 from quorumkit.errors import EngineError
 from quorumkit.util.files import sha256_of
 

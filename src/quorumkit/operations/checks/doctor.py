@@ -150,7 +150,7 @@ def _disk() -> Finding:
 def _memory() -> Finding:
     import psutil
 
-    from quorumkit.node.memory import container_limit
+    from quorumkit.util.control_groups import container_limit
 
     free = min(psutil.virtual_memory().available, container_limit() or sys.maxsize) // 2**20
     nodes = free // _MEMORY_PER_NODE
@@ -161,7 +161,7 @@ def _memory() -> Finding:
 def _memory_of_container() -> Finding:
     import psutil
 
-    from quorumkit.node.memory import container_limit
+    from quorumkit.util.control_groups import container_limit
 
     limit, machine = container_limit(), psutil.virtual_memory()
     if limit is None or limit >= machine.total:

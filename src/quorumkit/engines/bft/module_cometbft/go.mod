@@ -3,7 +3,7 @@ module quorumkit.invalid/cometbft
 
 go 1.25.0
 
-// go.sum also pins the earlier versions in `COMETS` (install.py). Keep their lines after `go mod tidy`.
+// go.sum.earlier pins the earlier versions in `COMETS` (install.py).
 require github.com/cometbft/cometbft v0.40.1
 
 require (
