@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorumkit.engines.base import Binary, installer_of
+from quorumkit.engines.binaries import only_for
 from quorumkit.errors import EngineError
 from quorumkit.model.engine import engine_profile
 from quorumkit.util.reporting import silent
@@ -30,7 +31,7 @@ def bft() -> Binary:
     """
     named = os.environ.get("QUORUMKIT_BFT_GETH")
     try:
-        return installer_of("geth", "bft").install(
+        return only_for((), installer_of("geth", "bft")).install(
             engine_profile("geth", "bft").default_version, override=Path(named) if named else None, progress=silent
         )
     except EngineError as error:

@@ -12,7 +12,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from quorumkit.engines.bft.install import INSTALLER
+from quorumkit.engines.bft.install import GETH, INSTALLER
 from quorumkit.engines.bft.versions.switch import SETTLING
 from quorumkit.engines.bft.versions.version_files import VERSIONS_FILE
 from quorumkit.engines.binaries import go_modules
@@ -68,9 +68,37 @@ def test_network_switches_together_and_a_node_that_was_away_follows(network):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1200)
+def test_first_cometbft_is_built_once_a_network_needs_it(tmp_path):
+    installed, cache = INSTALLER.install(GETH.version, progress=silent), tmp_path / "cache/engines"
+    for each in (installed, installed.cometbft[NEW], installed.helpers["quorumkit-rpc"]):
+        shutil.copytree(each.path.parent, cache / each.path.parent.name)
+    own, first = {"QUORUMKIT_CACHE": str(cache.parent)}, cache / f"cometbft-{OLD}"
+    with running_members(tmp_path, 1, engine={"cometbft": OLD}) as (bank,):
+        invitation = bank.on_node("members invite", "insurer", "--json").json["invitation"]
+        insurer, host = (
+            RunningNetwork(tmp_path / "insurer"),
+            f"{own_status(bank)['enode'].split('@')[1].split(':')[0]}0",
+        )
+        try:
+            joined = quorumkit(
+                "join", insurer.path, "--invitation-file", "-", "--host", host, input=invitation, env=own
+            )
+            assert joined.code == 0, joined.err
+            assert first.exists() and runs(own_status(insurer)) == OLD
+            insurer.down()
+            shutil.rmtree(first)
+            (insurer.node(2) / VERSIONS_FILE).unlink()  # as after an earlier release
+            assert quorumkit("up", insurer.path, env=own).code == 0
+            assert first.exists() and runs(own_status(insurer)) == OLD
+        finally:
+            destroy(insurer.path)
+
+
+@pytest.mark.slow
 def test_later_release_is_taken_alone_or_together(network, tmp_path):
     """No later release exists yet, so these are 0.40.1 with other numbers."""
-    shipped = INSTALLER.install("1.17.11", progress=silent).cometbft[NEW].path.read_bytes()
+    shipped = INSTALLER.install(GETH.version, progress=silent).cometbft[NEW].path.read_bytes()
     files = {version: tmp_path / f"comet-{version}" for version in ("0.40.7", "0.40.8", "0.40.9")}
     exits = b"#!/bin/sh\necho 0.39.0; exit\n"
     for version, path in files.items():
@@ -206,14 +234,14 @@ def install_this_release(member, *options):
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_members_take_a_fix_of_geth_with_private_writes_under_way(tmp_path):
-    INSTALLER.install("1.17.10", progress=silent)
-    with running_members(tmp_path, 4, engine={"version": "1.17.10"}, empty_block_period=0) as members:
+    INSTALLER.install("1.17.11", progress=silent)
+    with running_members(tmp_path, 4, engine={"version": "1.17.11"}, empty_block_period=0) as members:
         ledger = Ledger(members)
         with ledger.writing():
             for done, member in enumerate(members, start=1):
-                member.run("upgrade", "--engine-version", "1.17.11")
+                member.run("upgrade", "--engine-version", "1.17.12")
                 ledger.run_together()
-                expected = ["1.17.11"] * done + ["1.17.10"] * (4 - done)
+                expected = ["1.17.12"] * done + ["1.17.11"] * (4 - done)
                 assert [runs(own_status(each), "geth") for each in members] == expected
                 listed = members[-1].on_node("members list", "--json").json["members"]
                 assert [each["versions"]["client"] for each in listed] == [f"geth {each}" for each in expected]
@@ -232,7 +260,8 @@ def test_members_install_this_release_in_turn_and_switch_by_themselves(tmp_path)
                 assert [name for name in NAMES if name in waiting] == [*NAMES[done:]]
                 listed = [each["versions"] for each in member.on_node("members list", "--json").json["members"]]
                 assert [bool(each["quorumkit"]) for each in listed] == [True] * done + [False] * (4 - done)
-                assert {(each["client"], each["cometbft"]) for each in listed} == {("geth 1.17.11", OLD)}
+                clients = [f"geth {GETH.version}"] * done + ["geth 1.17.11"] * (4 - done)
+                assert [(each["client"], each["cometbft"]) for each in listed] == [(each, OLD) for each in clients]
             before = min(ledger.heights())
             for member in members:
                 eventually(lambda m=member: runs(own_status(m)) == NEW, "the switch", pause=5, timeout=SETTLING + 90)

@@ -21,6 +21,7 @@ from typing import Any
 import orjson
 
 from quorumkit.engines.base import installer_of
+from quorumkit.engines.binaries import only_for
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.engine import engine_profile
@@ -112,7 +113,8 @@ def list_private(history: Path, progress: Progress) -> AsyncGenerator[dict[str, 
 
 async def _run(request: dict[str, str], progress: Progress) -> AsyncGenerator[dict[str, Any]]:
     version, chosen = engine_profile("geth", "bft").default_version, read_path_variable("QUORUMKIT_ENGINE_BINARY")
-    server = installer_of("geth", "bft").install(version, override=chosen, progress=progress).helpers["quorumkit-rpc"]
+    installer = only_for((), installer_of("geth", "bft"))
+    server = installer.install(version, override=chosen, progress=progress).helpers["quorumkit-rpc"]
     async with running(await start([str(server.path), "history"], stdin=PIPE)) as process:
         assert process.stdin is not None
         process.stdin.write(json.dumps(request).encode())

@@ -25,6 +25,7 @@ from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.rpc_access import AccessRecord, ServerRecord
 from quorumkit.model.seal import KeysSpec
 from quorumkit.model.values import StrictModel
+from quorumkit.model.versions import FIRST_COMETBFT
 from quorumkit.util.addresses import Enode, HttpUrl
 from quorumkit.util.files import read_json, to_json, write_atomic
 
@@ -383,8 +384,10 @@ class ClientBuild:
     """The SHA-256 of each installed CometBFT, by version. Empty for an image, and with earlier node programs."""
 
     def is_same(self, wanted: ClientBuild) -> bool:
-        """Returns whether this build has the programs of `wanted`."""
-        return self.digest == wanted.digest and wanted.cometbft_digests in ({}, self.cometbft_digests)
+        """Returns whether this build has the programs of `wanted`. A node also lists the first CometBFT if that is in
+        the cache for another network."""
+        needed = {version: each for version, each in self.cometbft_digests.items() if version != FIRST_COMETBFT}
+        return self.digest == wanted.digest and wanted.cometbft_digests in ({}, needed, self.cometbft_digests)
 
     def title(self, kind: str) -> str:
         """A title for messages, given the client's kind: `geth 1.17.10`, followed by the binary or image if the user

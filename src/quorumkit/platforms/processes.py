@@ -16,8 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorumkit.engines.base import Binary, engine_of
-from quorumkit.engines.binaries import installer_for
+from quorumkit.engines.base import Binary, Installer, engine_of
+from quorumkit.engines.binaries import installer_for, only_for
 from quorumkit.engines.node_files import client_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import (
@@ -88,7 +88,7 @@ class ProcessPlatform:
         self.terms = PlatformTerms("node program", see, PROGRAMS_POLL)
 
     def install(self, progress: Progress | None) -> ClientBuild:
-        requested, installer = self._spec.engine, installer_for(self._spec)
+        requested, installer = self._spec.engine, self._installer()
         if progress is None:
             return self._build(self._find(requested.version, override=self._binary, image=requested.image))
         binary = installer.install(requested.version, override=self._binary, image=requested.image, progress=progress)
@@ -104,6 +104,9 @@ class ProcessPlatform:
                 manager.check_place(self._directory.node(name))
         return self._build(binary)
 
+    def _installer(self) -> Installer:
+        return only_for(map(self._directory.node, self._programs), installer_for(self._spec))
+
     def _build(self, binary: Binary) -> ClientBuild:
         build = replace(client_of(self._spec), digest=binary.sha256, cometbft_digests=binary.cometbft_digests)
         return (
@@ -116,8 +119,7 @@ class ProcessPlatform:
         Raises:
             NotRunningError: the client is not installed.
         """
-        installer = installer_for(self._spec)
-        binary = installer.find(version, override=override, image=image, alone=True)
+        binary = self._installer().find(version, override=override, image=image, alone=True)
         if binary is None:
             raise NotRunningError(f"{self._engine.kind} {version} is not built yet", hint="`quorumkit up` builds it")
         return binary

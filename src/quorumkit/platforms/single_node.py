@@ -12,7 +12,7 @@ from pathlib import Path
 import psutil
 
 from quorumkit.engines.base import Binary, installer_of
-from quorumkit.engines.binaries import installer_for
+from quorumkit.engines.binaries import installer_for, only_for
 from quorumkit.engines.node_files import client_of
 from quorumkit.errors import NotRunningError, RpcError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -99,7 +99,7 @@ class SingleNodePlatform:
 
     def _client(self, override: Path | None, progress: Progress | None) -> Binary:
         """Returns the spec's client. With `progress`, installs what is missing of it and of its helper programs."""
-        requested, installer = self._spec.engine, installer_for(self._spec)
+        requested, installer = self._spec.engine, only_for([self._path], installer_for(self._spec))
         if progress:
             return installer.install(requested.version, override=override, image=requested.image, progress=progress)
         if found := installer.find(requested.version, override=override, image=requested.image, alone=True):

@@ -52,7 +52,7 @@ class CommittedFile:
     def is_first(self) -> bool:
         """Whether CometBFT has no database yet, and so starts from the genesis or a snapshot, whatever geth has. The
         file then describes a deleted database."""
-        return not (self._path.parent / _STORE).exists()
+        return not has_store(self._path)
 
     @property
     def is_empty(self) -> bool:
@@ -96,6 +96,11 @@ class CommittedFile:
                 f"{self._path}: {error.strerror or error}: cannot record the committed block"
             ) from None
         self.last = committed
+
+
+def has_store(path: Path) -> bool:
+    """Returns whether CometBFT has a database of blocks beside this `COMMITTED_FILE`."""
+    return (path.parent / _STORE).exists()
 
 
 def read_committed(path: Path) -> Committed | None:

@@ -11,9 +11,10 @@ from pathlib import Path
 
 from quorumkit.engines.base import Binary, Installer
 from quorumkit.engines.bft.engine import COMETBFT
+from quorumkit.engines.bft.versions.version_files import may_run_first
 from quorumkit.engines.binaries import GoInstaller, Helper, check_binary, find_installed, go_modules
 from quorumkit.engines.geth_common.install import PROFILE, RPC_MODULE, SERVER, check_named, check_server
-from quorumkit.engines.go_build import GoProgram
+from quorumkit.engines.go_program import GoProgram
 from quorumkit.errors import EngineError
 from quorumkit.model.values import minor_line, version_numbers
 from quorumkit.model.versions import FIRST_COMETBFT, VERSION, is_at_least, newest_of
@@ -23,7 +24,7 @@ from quorumkit.util.reporting import Progress
 GETH = GoProgram(
     name="geth",
     title="geth",
-    version="1.17.11",
+    version="1.17.12",
     package="github.com/ethereum/go-ethereum/cmd/geth",
     module=RPC_MODULE,
     packages=1027,
@@ -54,7 +55,7 @@ def _comet(version: str) -> GoProgram:
 
 
 COMETS = (COMET, _comet(FIRST_COMETBFT))
-"""The shipped versions: the newest, and the last one before each of `SWITCHES`. go.sum pins them all."""
+"""The shipped versions: the newest, and the last one before each of `SWITCHES`. `EARLIER_SUMS` pins the latter."""
 
 _UNRELIABLE = "0.39.0"
 """The version that CometBFT 0.40 prints, unless its build has set another."""
@@ -102,7 +103,11 @@ def _of_this_line(version: str, where: str = "") -> str:
 
 
 class BftInstaller(GoInstaller):
-    """Installs the chosen versions of CometBFT, and the shipped ones before them, which the network may still run."""
+    """Installs the chosen versions of CometBFT, and the shipped ones before them, which the network may still run.
+
+    Given the nodes (`only_for`), it installs the first version only if a node's files call for it. A new node learns
+    its network's version from its peers, and then does not start without that version (`versions/choice.py`).
+    """
 
     def install(
         self, version: str, *, override: Path | None = None, image: str | None = None, progress: Progress
@@ -121,10 +126,15 @@ class BftInstaller(GoInstaller):
         ] or [*map(check_comet, _comets_with(client) if client else ())]
         last = newest_of(each.version for each in chosen or [COMET])
         comets: dict[str, Helper] = {each.version: each for each in COMETS if is_at_least(last, each.version)}
+        if self.nodes is not None and not any(map(may_run_first, self.nodes)):
+            comets.pop(FIRST_COMETBFT)
         comets |= {each.version: each for each in chosen}
         versions = sorted(comets, key=version_numbers, reverse=True)
         named = {COMETBFT if each == last else f"{COMETBFT}-{each}": comets[each] for each in versions}
         return {**named, SERVER.name: self.helper_for(SERVER, client)}
+
+    def is_optional(self, name: str) -> bool:
+        return name == f"{COMETBFT}-{FIRST_COMETBFT}"
 
 
 def _comets_with(geth: Path) -> Sequence[Path]:

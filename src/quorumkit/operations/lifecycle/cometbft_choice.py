@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 
-from quorumkit.engines.binaries import GoInstaller, installer_for
+from quorumkit.engines.binaries import GoInstaller, installer_for, only_for
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.network import node_names
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.software import versions_in
 from quorumkit.model.spec import NetworkSpec
@@ -31,6 +33,16 @@ def versions_to_install(spec: NetworkSpec, directory: NetworkDirectory | None = 
         return ()
     helpers = installer.helpers_for(directory.engine_override(spec) if directory else None)
     return tuple(each.version for name, each in helpers.items() if name.startswith("cometbft"))
+
+
+def missing_versions(spec: NetworkSpec, directory: NetworkDirectory, binary: Path | None = None) -> list[str]:
+    """Returns the versions of CometBFT that nodes need to run as processes, and that are not installed. `binary`
+    replaces the spec's client."""
+    installer = only_for(map(directory.node, node_names(spec)), installer_for(spec))
+    if spec.runtime != "process" or not isinstance(installer, GoInstaller):
+        return []
+    missing = installer.missing_helpers(binary or directory.engine_override(spec))
+    return [each.version for each in missing if each.name == "cometbft"]
 
 
 def is_ahead(spec: NetworkSpec, directory: NetworkDirectory | None = None) -> bool:

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from quorumkit.engines.binaries import installer_for
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.membership.http_api import ExchangeClient
 from quorumkit.membership.invitations import Invitation
@@ -121,6 +122,15 @@ def join_network(
         copy_chain(spec, own.chain, node, progress)
     if _awaits_approval(directory.node(node_names(spec)[0]), spec):
         network.platform.install(progress)
+        if (
+            spec.runtime == "process"
+        ):  # the node starts after this command, so it must have any CometBFT that it may need
+            installer_for(spec).install(
+                spec.engine.version,
+                override=directory.engine_override(spec),
+                image=spec.engine.image,
+                progress=progress,
+            )
         write_start_files(network)
         asyncio.run(network.platform.start(None, progress))
         return JoinResult(network, asyncio.run(network.look())[0], awaits_approval=True)

@@ -15,7 +15,9 @@ from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
+from quorumkit.model.versions import FIRST_COMETBFT
 from quorumkit.operations.bootstrap import check_spec, start_exchange
+from quorumkit.operations.lifecycle.cometbft_choice import missing_versions
 from quorumkit.operations.lifecycle.copies import reserve_start
 from quorumkit.operations.lifecycle.create import check_runtime, lost_nodes, write_network, write_spec
 from quorumkit.operations.lifecycle.pins import check_programs
@@ -66,6 +68,20 @@ def start_network(
         WaitTimeoutError: the network was not complete in time.
         QuorumkitError: see `generate`, `start_exchange` and `Platform.install`.
     """
+    try:
+        return _start(network, progress, verify=verify, timeout=timeout, notify=notify)
+    except NodeError:
+        # A new node learns from its peers which CometBFT the network runs, and fails if that is not built yet.
+        if missing_versions(network.spec, network.directory, network.binary) != [FIRST_COMETBFT]:
+            raise
+    if isinstance(network.directory, NodeDirectory):  # its start installs nothing while the node program runs
+        network.platform.install(progress)
+    return _start(network, progress, verify=verify, timeout=timeout, notify=notify)
+
+
+def _start(
+    network: OpenNetwork, progress: Progress, *, verify: bool, timeout: float | None, notify: Callable[[str], None]
+) -> StartResult:
     directory, spec = network.directory, network.spec
     if isinstance(directory, NodeDirectory):
         return _start_single_node(network, progress, timeout, verify=verify)

@@ -32,6 +32,7 @@ from quorumkit.model.values import version_numbers
 from quorumkit.model.versions import Versions, is_at_least, newest_of
 from quorumkit.operations.lifecycle.cometbft_choice import (
     is_ahead,
+    missing_versions,
     runs_given_image,
     versions_after,
     versions_to_install,
@@ -341,10 +342,7 @@ def _recorded(network: OpenNetwork) -> dict[str, ClientBuild]:
 def _build_if_there(network: OpenNetwork) -> ClientBuild | None:
     with contextlib.suppress(QuorumkitError):
         build = network.platform.install(None)
-        is_whole = network.spec.runtime != "process" or {*build.cometbft_digests} >= {
-            *versions_to_install(network.spec, network.directory)
-        }
-        return build if is_whole else None
+        return None if missing_versions(network.spec, network.directory) else build
     return None
 
 

@@ -15,9 +15,16 @@ from quorumkit.engines.bft.versions import choice, peer_versions, rejections, sw
 from quorumkit.engines.bft.versions.choice import first_agreed
 from quorumkit.engines.bft.versions.rejections import rejection_problems
 from quorumkit.engines.bft.versions.switch import VersionWatch, network_version
-from quorumkit.engines.bft.versions.version_files import VERSIONS_FILE, note_rejection, read_versions, write_versions
-from quorumkit.engines.go_build import source_of
+from quorumkit.engines.bft.versions.version_files import (
+    VERSIONS_FILE,
+    may_run_first,
+    note_rejection,
+    read_versions,
+    write_versions,
+)
+from quorumkit.engines.go_program import write_source
 from quorumkit.errors import METHOD_NOT_FOUND, NodeError, RestartNeededError, RpcError, UsageError
+from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.rules import AT_ONCE, Change, switch_name
 from quorumkit.model.software import VERSIONS, as_figure
@@ -33,14 +40,15 @@ from support.waiting import until
 pytestmark = pytest.mark.virtual_time
 
 V0, V1, V2, V3 = (f"0.40.{patch}" for patch in range(4))
-READY = Versions("0.4.0", "1.17.11", V0, (V0, V1), V0)
+READY = Versions("0.4.0", "1.17.12", V0, (V0, V1), V0)
 SWITCHED = replace(READY, cometbft=V1, agreed=V1)
 
 
-def test_every_network_has_a_shipped_version_with_a_pinned_checksum():
+def test_every_network_has_a_shipped_version_with_a_pinned_checksum(tmp_path):
     shipped = tuple(each.version for each in COMETS)
     assert all(Versions(installed=shipped, agreed=each).fitting for each in (FIRST_COMETBFT, *SWITCHES))
-    assert all(f"{COMET.go_module} v{each} h1:".encode() in source_of(COMET)["go.sum"] for each in shipped)
+    write_source(COMET, tmp_path)
+    assert all(f"{COMET.go_module} v{each} h1:" in (tmp_path / "go.sum").read_text() for each in shipped)
 
 
 @pytest.mark.parametrize(
@@ -205,6 +213,27 @@ async def test_node_keeps_its_choice_and_restarts_for_the_switch(nodes, tmp_path
         await serving
 
 
+@pytest.mark.parametrize("has_blocks", [False, True])
+async def test_node_does_not_start_without_the_first_version_if_its_network_runs_it(has_blocks, monkeypatch, tmp_path):
+    nodes, directory = Watches(monkeypatch, tmp_path), tmp_path / "node1"
+    (directory / VERSIONS_FILE).unlink()
+    if has_blocks:
+        (directory / "cometbft/data/blockstore.db").mkdir(parents=True)
+    context = Mock(directory=directory, record=lambda: nodes.chain.records["node1"])
+    with pytest.raises(NodeError, match=f"{V0}, which is not built yet"):
+        await choice.serve(context, (V1,))
+    assert may_run_first(directory) and not context.ready.called
+    assert (read_versions(directory) is None) == has_blocks  # it may only have lost the file, so it asks again
+
+
+def test_upgrade_restarts_a_node_for_the_first_version_only_if_it_needs_it():
+    newest, both, first = (
+        ClientBuild("1.17.12", cometbft_digests=dict.fromkeys(each, "a")) for each in ([V1], [V0, V1], [V0])
+    )
+    assert both.is_same(newest)
+    assert not (newest.is_same(both) or both.is_same(first) or first.is_same(newest))
+
+
 async def test_vote_to_switch_now_needs_a_quorum_that_has_the_version(monkeypatch, in_tmp_path):
     chain = RulesNetwork(monkeypatch, validators=2)
 
@@ -249,6 +278,6 @@ def test_metric_has_every_member():
     metrics = NodeMetrics("bank", lambda: status_of(node1=READY, node2=Versions(geth="1.17.10"))).collect()
     (family,) = (each for each in metrics if each.name == "quorumkit_member_info")
     assert [[*each.labels.values()][1:] for each in family.samples] == [
-        ["node1", "0.4.0", "geth 1.17.11", V0],
+        ["node1", "0.4.0", "geth 1.17.12", V0],
         ["b", "", "geth 1.17.10", V0],
     ]

@@ -10,6 +10,7 @@ import tempfile
 import time
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
@@ -18,17 +19,19 @@ from typing import Any, cast
 
 import pytest
 
-from quorumkit.engines import go_build
+from quorumkit.engines import go_build, go_cache
 from quorumkit.engines.base import Binary, installer_of
-from quorumkit.engines.binaries import GoModule, take_packaged
+from quorumkit.engines.bft.versions.version_files import write_versions
+from quorumkit.engines.binaries import GoModule, only_for, take_packaged
 from quorumkit.engines.clique.driver import CliqueDriver
 from quorumkit.engines.geth_common.install import SERVER
-from quorumkit.engines.go_build import GoToolchain, go_on_path
+from quorumkit.engines.go_toolchain import GoToolchain, go_on_path
 from quorumkit.engines.node_files import check_state_scheme, record_of
 from quorumkit.engines.process_spec import ProcessSpec, client_of, in_order
 from quorumkit.errors import EngineError, GenesisMismatchError, RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.engine import engine_profile
+from quorumkit.model.versions import Versions
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import sha256_of
 from quorumkit.util.reporting import Progress, silent
@@ -159,7 +162,7 @@ def test_build_does_not_start_without_disk_space(monkeypatch: pytest.MonkeyPatch
 
 
 def test_failed_build_shows_the_compiler_error(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    program(tmp_path / "bin/go", 'test "$1" = env && echo go1.26.0 && exit\necho "dial tcp: no route" >&2\nexit 1')
+    program(tmp_path / "bin/go", 'test "$1" = env && echo go1.26.8 && exit\necho "dial tcp: no route" >&2\nexit 1')
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
     with pytest.raises(EngineError, match="geth could not be built: dial tcp: no route"):
         INSTALLER.install("1.13.15", progress=silent)
@@ -174,8 +177,10 @@ def fake_go(path: Path, monkeypatch: pytest.MonkeyPatch, build: str) -> Path:
     profile.parent.mkdir(parents=True)
     profile.touch()
     script = f"""
-        test "$1" = env && echo go1.26.0 && exit
+        test "$1" = env && echo go1.26.8 && exit
         test "$1 $2" = "mod edit" && echo "${{3#*=}}" | tr @ " " > selected && exit
+        test "$1 $2" = "list -deps" && echo "$3" >> {path}/fetched && exit
+        test "$1 $4" = "list -retracted" && {{ cat {path}/retracted 2> /dev/null; exit 0; }}
         test "$1" = list && cat selected && exit
         test "$1" = mod && echo '{{"Dir": "{path}/module"}}' && exit
         echo "CGO_ENABLED=$CGO_ENABLED $*" >> {noted}
@@ -196,7 +201,7 @@ def test_build_uses_cgo_and_falls_back_without_it(
     """Here the build with C fails after all."""
     noted = fake_go(tmp_path, monkeypatch, "test $CGO_ENABLED = 1 && exit 1; echo built > $1")
     program(tmp_path / "bin/cc", compiler)
-    assert BFT.install("1.17.11", progress=silent).path.read_text() == "built\n"
+    assert BFT.install("1.17.12", progress=silent).path.read_text() == "built\n"
     builds = [line.split() for line in noted.read_text().splitlines()]
     assert [words[0] for words in builds if words[-1].endswith("/geth")] == [f"CGO_ENABLED={each}" for each in tried]
 
@@ -205,31 +210,148 @@ def test_programs_are_built_in_turn_to_share_compiled_packages(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Go compiles a package again for other tags or another profile."""
+    monkeypatch.setattr(go_build, "memory_for_each_tool", lambda: None)
     shutil.rmtree(cache / "engines")
     alone = f"mkdir {tmp_path}/running || exit 1; sleep 0.1; rmdir {tmp_path}/running"
     noted = fake_go(tmp_path, monkeypatch, f"{alone}; echo a/package >&2; echo > $1")
     program(tmp_path / "bin/cc", "exit 0")
     reports: list[tuple[str, int, int]] = []
-    binary = BFT.install("1.17.11", progress=lambda what, done=0, total=0: reports.append((what, done, total)))
+    binary = BFT.install("1.17.12", progress=lambda what, done=0, total=0: reports.append((what, done, total)))
     assert set(binary.helpers) == {"cometbft", "cometbft-0.40.0", SERVER.name}
 
     builds = [line.split() for line in noted.read_text().splitlines()]
-    assert [words[-1].rpartition("/")[2] for words in builds] == ["geth", "cometbft", "cometbft", "."]
+    assert [words[-1].rpartition("/")[2] for words in builds] == ["geth", ".", "cometbft", "cometbft"]
     shared = {tuple(word for word in words if word.startswith(("-tags", "-pgo", "-trimpath"))) for words in builds}
     assert shared == {("-trimpath", "-tags=netgo,osusergo", f"-pgo={tmp_path}/module/cmd/geth/default.pgo")}
+    assert len({tuple(word for word in words if word.startswith("-gcflags")) for words in builds}) == 1
 
     assert {(what.partition(" with ")[0], total) for what, _, total in reports} == {
-        (f"building geth 1.17.11, CometBFT 0.40.1, CometBFT 0.40.0 and JSON-RPC server {SERVER.version}", reports[0][2])
+        (f"building geth 1.17.12, CometBFT 0.40.1, CometBFT 0.40.0 and JSON-RPC server {SERVER.version}", reports[0][2])
     }
     done = [each for _, each, _ in reports]
     assert done == sorted(done) and done[-1] <= reports[0][2]
 
 
-@pytest.mark.parametrize(("cores", "time"), [(2, "about 4 minutes"), (8, "about a minute"), (64, "about a minute")])
-def test_build_announces_its_duration(cores: int, time: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """geth and CometBFT took 228 s on two cores."""
-    monkeypatch.setattr("os.cpu_count", lambda: cores)
-    assert go_build._duration(1636) == time
+@pytest.mark.parametrize(
+    ("cores", "done", "elapsed", "left"),
+    [
+        (2, 0, 0, "about 5 minutes"),
+        (8, 0, 0, "about a minute"),
+        (64, 0, 0, "about a minute"),
+        (2, 10, 15, "about 7 minutes"),
+        (2, 800, 80, "about 2 minutes"),
+        (2, 800, 800, "about 11 minutes"),
+        (2, 1590, 800, "less than a minute"),
+    ],
+)
+def test_time_left_follows_the_speed_so_far(cores, done, elapsed, left, monkeypatch):
+    monkeypatch.setattr(go_build, "processors", lambda: cores)
+    monkeypatch.setattr(go_build, "_PACKAGE_SECONDS", 0.4)
+    assert go_build.time_left(done, 1600, elapsed) == f"{left} left"
+
+
+def test_cometbft_compiles_beside_the_end_of_geth_and_stops_if_that_fails(tmp_path, cache, monkeypatch):
+    monkeypatch.setattr(go_build, "memory_for_each_tool", lambda: 2**30)
+    script = f"""
+        case $2 in */cometbft) touch {tmp_path}/began; exec sleep 600;; esac
+        seq 900 >&2
+        until test -e {tmp_path}/began; do sleep 0.01; done
+        exit 1
+    """
+    noted = fake_go(tmp_path, monkeypatch, script)
+    program(tmp_path / "bin/cc", "exit 1")
+    with pytest.raises(EngineError, match="geth could not be built"):
+        BFT.install("1.17.12", progress=silent)
+    assert len(noted.read_text().splitlines()) == 2
+
+
+def test_failed_build_of_cometbft_is_reported_and_geth_is_kept(tmp_path, cache, monkeypatch):
+    fake_go(tmp_path, monkeypatch, "case $2 in */cometbft) exit 1;; esac; echo > $1")
+    with pytest.raises(EngineError, match="CometBFT could not be built"):
+        BFT.install("1.17.12", progress=silent)
+    assert BFT.find("1.17.12", alone=True)
+
+
+def test_modules_of_cometbft_are_fetched_while_geth_compiles(tmp_path, cache, monkeypatch):
+    fake_go(tmp_path, monkeypatch, f"until grep -qs cmd/cometbft {tmp_path}/fetched; do sleep 0.01; done; echo > $1")
+    assert only_for((), BFT).install("1.17.12", progress=silent)
+
+
+@pytest.mark.parametrize(
+    ("output", "reason", "hint"),
+    [
+        (r"# a/swiss\nmap.go:1:2: undefined: fastrand64\nanother/package", "undefined: fastrand64$", "another Go"),
+        (r"go: downloading a v1\ngo: a@v1: dial tcp: no route", "no route$", "module proxy"),
+        (r"a/large: compile: signal: killed", "was killed", "memory"),
+        (r"# a/large\nwrite x: no space left on device", "no space left", "free 1.7 GB"),
+    ],
+)
+def test_hint_fits_the_cause_of_a_failed_build(output, reason, hint, tmp_path, cache, monkeypatch):
+    fake_go(tmp_path, monkeypatch, f"printf '{output}\\n' >&2; exit 1")
+    program(tmp_path / "bin/cc", "exit 1")
+    with pytest.raises(EngineError, match=reason) as caught:
+        BFT.install("1.17.12", progress=silent)
+    assert hint in caught.value.hint
+
+
+def test_retracted_version_is_not_built(tmp_path, cache, monkeypatch):
+    fake_go(tmp_path, monkeypatch, "echo > $1")
+    (tmp_path / "retracted").write_text("retracted: it halts the chain")
+    with pytest.raises(EngineError, match=r"geth 1\.17\.99 was retracted: it halts the chain"):
+        BFT.install("1.17.99", progress=silent)
+    assert BFT.install("1.17.11", progress=silent)  # its checksums are pinned, so Go is not asked
+
+
+@pytest.mark.parametrize(
+    ("own", "has_wheel", "used"),
+    [
+        ("go1.26.8", True, "go1.26.8 ("),
+        ("go1.28.0", True, "go1.27.3 ("),
+        ("go1.25.0", True, "go1.27.3 ("),
+        ("go1.25.0", False, "go1.25.0, which lacks security fixes"),
+        ("go1.28.0", False, None),
+    ],
+)
+def test_packaged_go_replaces_one_that_is_too_new_or_lacks_fixes(own, has_wheel, used, tmp_path, cache, monkeypatch):
+    fake_go(tmp_path, monkeypatch, "echo > $1")
+    go = tmp_path / "bin/go"
+    go.write_text(go.read_text().replace("go1.26.8", own))
+
+    def fetch(progress: Progress) -> GoToolchain:
+        if not has_wheel:
+            raise EngineError("no packaged Go")
+        return GoToolchain(str(go), "go1.27.3", dict(os.environ), disposable=None)
+
+    monkeypatch.setattr(go_build, "go_from_wheel", fetch)
+    reports = []
+    with nullcontext() if used else pytest.raises(EngineError, match="no packaged Go"):
+        INSTALLER.install("1.13.15", progress=lambda what, *_: reports.append(what))
+        assert f"with {used}" in reports[0]
+
+
+@pytest.mark.parametrize(
+    ("agreed", "has_blocks", "chosen", "built"),
+    [
+        (None, False, [], {"0.40.1"}),
+        ("0.40.1", True, [], {"0.40.1"}),
+        ("0.40.0", False, [], {"0.40.1", "0.40.0"}),
+        (None, True, [], {"0.40.1", "0.40.0"}),
+        (None, False, ["0.40.0"], {"0.40.0"}),
+        (None, False, ["0.40.0", "0.40.1"], {"0.40.1", "0.40.0"}),
+    ],
+)
+def test_first_cometbft_is_built_only_for_nodes_that_need_it(agreed, has_blocks, chosen, built, tmp_path, monkeypatch):
+    fake_go(tmp_path, monkeypatch, "echo > $1")
+    node = tmp_path / "node2"
+    (node / "data").mkdir(parents=True)
+    if agreed:
+        write_versions(node, Versions(agreed=agreed))
+    if has_blocks:
+        (node / "cometbft/data/blockstore.db").mkdir(parents=True)
+    installer = BFT.choosing(chosen)
+    assert {*only_for([tmp_path / "node1", node], installer).install("1.17.12", progress=silent).cometbft} == built
+    assert {*installer.find("1.17.12").cometbft} == built  # as the node program looks for it
+    assert "0.40.0" in installer.install("1.17.12", progress=silent).cometbft  # as for an image
 
 
 def test_failed_build_cancels_the_next_build(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -239,7 +361,7 @@ def test_failed_build_cancels_the_next_build(tmp_path: Path, cache: Path, monkey
     temporary.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(temporary))
     with pytest.raises(EngineError, match="geth could not be built: dial tcp: no route"):
-        BFT.install("1.17.11", progress=silent)
+        BFT.install("1.17.12", progress=silent)
     assert len(noted.read_text().splitlines()) == 1
     assert list(temporary.iterdir()) == []
 
@@ -261,31 +383,31 @@ def test_programs_come_from_the_first_source_that_has_them(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The order is: named by the user, the installed package, the cache."""
-    built = put_into_cache(geth(cache / "engines/geth-1.17.11/geth", "1.17.11"), "1.17.11")
+    built = put_into_cache(geth(cache / "engines/geth-1.17.12/geth", "1.17.12"), "1.17.12")
     comet = put_into_cache(program(cache / "engines/cometbft-0.40.1/cometbft", ""), "0.40.1")
     put_into_cache(program(cache / "engines/cometbft-0.40.0/cometbft", ""), "0.40.0")
-    found = BFT.find("1.17.11")
+    found = BFT.find("1.17.12")
     assert found and (found.path, found.helpers["cometbft"].path) == (built, comet)
 
-    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.1", "cometbft-0.40.0")
-    found = BFT.find("1.17.11")
-    assert found and found.path.read_bytes() == (packaged / "geth-1.17.11").read_bytes()
+    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.12", "cometbft-0.40.1", "cometbft-0.40.0")
+    found = BFT.find("1.17.12")
+    assert found and found.path.read_bytes() == (packaged / "geth-1.17.12").read_bytes()
     assert found.sha256 == sha256_of(found.path)
     assert os.access(found.path, os.X_OK) and found.path.is_relative_to(cache)
     assert found.helpers["cometbft"].path != comet
     assert found.helpers[SERVER.name].path.parent.parent == cache / "engines"  # the package has none
-    assert BFT.find("1.17.11") == found
+    assert BFT.find("1.17.12") == found
 
-    named = geth(tmp_path / "geth", "1.17.11")
-    found = BFT.find("1.17.11", override=named)
+    named = geth(tmp_path / "geth", "1.17.12")
+    found = BFT.find("1.17.12", override=named)
     assert found and found.path == named
 
 
 def test_each_consensus_kind_has_its_own_geth_in_the_package(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    install_clients(tmp_path, monkeypatch, "geth-1.13.15", "geth-1.17.11", "cometbft-0.40.1", "cometbft-0.40.0")
-    for installer, version in ((INSTALLER, "1.13.15"), (BFT, "1.17.11")):
+    install_clients(tmp_path, monkeypatch, "geth-1.13.15", "geth-1.17.12", "cometbft-0.40.1", "cometbft-0.40.0")
+    for installer, version in ((INSTALLER, "1.13.15"), (BFT, "1.17.12")):
         found = installer.find(version)
         assert found and f"geth-{version} of the package" in found.path.read_text()
         state = next(finding for finding in installer.findings() if finding.subject == f"geth {version}")
@@ -296,11 +418,11 @@ def test_packaged_programs_survive_uninstalling_the_package(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A running network may have to start its client again."""
-    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.1", "cometbft-0.40.0")
-    before = BFT.find("1.17.11")
+    packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.12", "cometbft-0.40.1", "cometbft-0.40.0")
+    before = BFT.find("1.17.12")
     assert before
     shutil.rmtree(packaged.parent)
-    assert BFT.find("1.17.11") == before
+    assert BFT.find("1.17.12") == before
 
 
 def test_mismatched_package_is_ignored_and_doctor_says_why(
@@ -309,15 +431,15 @@ def test_mismatched_package_is_ignored_and_doctor_says_why(
     packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.10", "cometbft-0.40.1", "cometbft-0.40.0")
     findings = {finding.subject: finding for finding in BFT.findings()}
     assert "from the package quorumkit-clients 0.3.0" in findings["CometBFT 0.40.0"].text
-    other = findings["geth 1.17.11"]
+    other = findings["geth 1.17.12"]
     assert (
         other.verdict == "note" and "quorumkit-clients 0.3.0 is not used: it does not have this version" in other.text
     )
-    assert BFT.find("1.17.11") is None
+    assert BFT.find("1.17.12") is None
 
-    put_into_cache(geth(cache / "engines/geth-1.17.11/geth", "1.17.11"), "1.17.11")
+    put_into_cache(geth(cache / "engines/geth-1.17.12/geth", "1.17.12"), "1.17.12")
     (packaged / "cometbft-0.40.0").write_text("changed")
-    assert BFT.find("1.17.11") is None
+    assert "0.40.0" not in BFT.find("1.17.12").cometbft
     text = next(finding.text for finding in BFT.findings() if finding.subject == "CometBFT 0.40.0")
     assert text.startswith("not built yet") and "was changed or is missing" in text
 
@@ -327,8 +449,8 @@ def test_only_programs_missing_from_the_package_are_built(
 ) -> None:
     shutil.rmtree(cache / "engines")
     noted = fake_go(tmp_path, monkeypatch, "echo built > $1")
-    install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.1", "cometbft-0.40.0")
-    binary = BFT.install("1.17.11", progress=silent)
+    install_clients(tmp_path, monkeypatch, "geth-1.17.12", "cometbft-0.40.1", "cometbft-0.40.0")
+    binary = BFT.install("1.17.12", progress=silent)
     assert binary.helpers[SERVER.name].path.read_text() == "built\n"
     assert "of the package" in binary.path.read_text()
     assert len(noted.read_text().splitlines()) == 1
@@ -350,8 +472,8 @@ def test_new_rpc_server_replaces_unused_old_servers(
     for path in [client, *older]:
         put_into_cache(program(path, ""), path.parent.name.rpartition("-")[2])
         os.utime(path.with_suffix(".json"), (0, 0))
-    go_build.hold(Binary(client, "1.13.14", "", helpers={SERVER.name: Binary(older[1], "running", "")}))
-    assert go_build.find_built(SERVER, "used")
+    go_cache.hold(Binary(client, "1.13.14", "", helpers={SERVER.name: Binary(older[1], "running", "")}))
+    assert go_cache.find_built(SERVER, "used")
     shutil.rmtree(cache / f"engines/{SERVER.name}-{SERVER.version}")
     install_clients(tmp_path, monkeypatch, f"{SERVER.name}-{SERVER.version}")
     assert take_packaged(SERVER, SERVER.version)
@@ -377,7 +499,7 @@ def test_builds_with_a_downloaded_compiler_take_turns_and_clean_up(
     with ThreadPoolExecutor() as pool:
         ended = [
             pool.submit(each.install, version, progress=silent)
-            for each, version in ((INSTALLER, "1.13.15"), (BFT, "1.17.11"))
+            for each, version in ((INSTALLER, "1.13.15"), (BFT, "1.17.12"))
         ]
         assert [type(each.exception()) for each in ended] == [KeyboardInterrupt, KeyboardInterrupt]
     assert not home.exists()
@@ -417,22 +539,22 @@ def test_unpinned_version_is_not_built_without_its_checksums(cache, monkeypatch)
 def test_cometbft_that_cannot_run_is_refused_before_any_switch(tmp_path, cache, monkeypatch):
     (path := comet(tmp_path / "mine", monkeypatch, "v0.40.5")).write_bytes(b"for another processor")
     with pytest.raises(EngineError, match="cannot be run"):
-        BFT.choosing([str(path)]).install("1.17.11", progress=silent)
+        BFT.choosing([str(path)]).install("1.17.12", progress=silent)
 
 
 def test_cometbft_is_found_beside_the_named_geth(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    named = geth(tmp_path / "bin/geth", "1.17.11")
-    assert BFT.find("1.17.11", override=named) is None
+    named = geth(tmp_path / "bin/geth", "1.17.12")
+    assert BFT.find("1.17.12", override=named) is None
     path = comet(tmp_path / "bin/cometbft", monkeypatch)
-    found = BFT.find("1.17.11", override=named)
+    found = BFT.find("1.17.12", override=named)
     assert found is not None
     assert (found.path, found.helpers["cometbft"].path, found.helpers["cometbft"].version) == (named, path, "0.40.0")
     comet(path, monkeypatch, "v0.38.0")
     with pytest.raises(EngineError, match=r"CometBFT 0\.38\.0 is not a patch release of 0\.40"):
-        BFT.find("1.17.11", override=named)
+        BFT.find("1.17.12", override=named)
     comet(tmp_path / "elsewhere", monkeypatch)
     with pytest.raises(EngineError, match="not CometBFT"):
-        BFT.find("1.17.11", override=named)
+        BFT.find("1.17.12", override=named)
 
 
 @pytest.mark.parametrize(
@@ -440,14 +562,15 @@ def test_cometbft_is_found_beside_the_named_geth(tmp_path: Path, cache: Path, mo
     [
         ("echo go1.23", True),
         ("echo go1.26.8", True),
+        ("echo go1.27.5 X:jsonv2", True),
+        ("echo go1.28rc1", False),
+        ("echo go1.28.0", False),
         ("echo go1.22.9", False),
         ("echo devel", False),
         ("exit 1", False),
     ],
 )
-def test_only_a_new_enough_go_is_used(
-    script: str, found: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_only_a_supported_go_is_used(script: str, found: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     program(tmp_path / "bin/go", script)
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
     assert (go_on_path() is not None) is found

@@ -125,6 +125,21 @@ def test_unavailable_version_does_not_become_the_default(
     assert directory.read_spec().engine.version == network.spec.engine.version
 
 
+@pytest.mark.parametrize(("missing", "starts"), [(["0.40.0"], 2), ([], 1)])
+def test_start_is_repeated_once_if_a_node_finds_that_it_needs_the_first_cometbft(
+    missing: list[str], starts: int, network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(*_: object) -> NoReturn:
+        raise NodeError("the node has failed")
+
+    platform = FakePlatform(network)
+    monkeypatch.setattr(platform, "start", fail)
+    monkeypatch.setattr("quorumkit.operations.lifecycle.up.missing_versions", lambda *_: missing)
+    with pytest.raises(NodeError, match="the node has failed"):
+        started(directory, platform)
+    assert platform.calls.count("install") == starts
+
+
 def test_up_starts_the_missing_nodes_of_a_running_network(network: Network, directory: NetworkDirectory) -> None:
     platform = FakePlatform(network, running=True)
     platform.states["node2"] = "stopped"

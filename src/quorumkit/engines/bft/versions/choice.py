@@ -7,9 +7,8 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from quorumkit import __version__
-from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
 from quorumkit.engines.bft.versions.peer_versions import ask_versions
-from quorumkit.engines.bft.versions.version_files import VERSIONS_FILE, read_versions, write_versions
+from quorumkit.engines.bft.versions.version_files import VERSIONS_FILE, has_blocks, read_versions, write_versions
 from quorumkit.engines.process_spec import TaskContext
 from quorumkit.errors import NodeError, RestartNeededError
 from quorumkit.model.versions import FIRST_COMETBFT, SWITCHES, Versions, is_at_least, newest_of
@@ -39,17 +38,23 @@ async def serve(context: TaskContext, installed: Sequence[str]) -> None:
 
     Raises:
         RestartNeededError: the network switches to another version.
-        NodeError: the choice cannot be stored.
+        NodeError: the choice cannot be stored, or the network runs the first version, which is not installed.
     """
     directory, record = context.directory, context.record()
     stored = read_versions(directory)
     own = replace(stored or Versions(), quorumkit=__version__, geth=record.engine.version, installed=tuple(installed))
     if stored is None:
-        answers, committed = (await ask_versions(record)).by_node.values(), CommittedFile(directory / COMMITTED_FILE)
-        has_blocks = committed.last is not None or not committed.is_first
-        own = replace(own, agreed=first_agreed(own, answers, peers=len(record.peers), has_blocks=has_blocks))
+        answers = (await ask_versions(record)).by_node.values()
+        own = replace(own, agreed=first_agreed(own, answers, peers=len(record.peers), has_blocks=has_blocks(directory)))
     own = replace(own, cometbft=own.to_run)
     try:
+        if own.agreed == FIRST_COMETBFT and FIRST_COMETBFT not in installed:
+            # The file tells `up` what to build. A node with blocks needs none for that, and asks its peers again.
+            if not has_blocks(directory):
+                write_versions(directory, own)
+            raise NodeError(
+                f"the network runs CometBFT {FIRST_COMETBFT}, which is not built yet", hint="`quorumkit up` builds it"
+            )
         write_versions(directory, own)
         context.ready()
         while own.to_run == own.cometbft:

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from quorumkit.model.versions import Versions
+from quorumkit.engines.bft.committed import COMMITTED_FILE, has_store, read_committed
+from quorumkit.model.versions import FIRST_COMETBFT, Versions
 from quorumkit.util.files import to_json, write_atomic, write_if_changed
 from quorumkit.util.reporting import one_line
 
@@ -29,6 +30,18 @@ def read_versions(directory: Path) -> Versions | None:
         return Versions.from_json(json.loads((directory / VERSIONS_FILE).read_bytes()))
     except (OSError, ValueError, KeyError, TypeError):
         return None
+
+
+def has_blocks(directory: Path) -> bool:
+    """Returns whether the node has run CometBFT before. Changes nothing, so the node may be running."""
+    return has_store(directory / COMMITTED_FILE) or read_committed(directory / COMMITTED_FILE) is not None
+
+
+def may_run_first(directory: Path) -> bool:
+    """Returns whether the node's files call for `FIRST_COMETBFT`: it has not seen a switch, or it has blocks from a
+    release that stored no version."""
+    stored = read_versions(directory)
+    return stored.agreed == FIRST_COMETBFT if stored else has_blocks(directory)
 
 
 def write_versions(directory: Path, versions: Versions) -> None:
