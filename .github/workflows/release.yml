@@ -13,13 +13,13 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version: "1.26" # with its newest patch: go.mod names the oldest Go that works
           check-latest: true
@@ -38,7 +38,7 @@ jobs:
           cd "$RUNNER_TEMP/aarch64/quorumkit_clients/bin"
           for client in geth-* cometbft-*; do qemu-aarch64-static "$client" version; done
           qemu-aarch64-static quorumkit-rpc-* --help
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: packages
           path: dist/
