@@ -64,7 +64,7 @@ network:
   engine:
     # -- Client: `geth` or `goquorum`. Never changes after the install.
     kind: geth
-    # -- Version of the client, as in the image. Empty means 1.17.11 for geth, 1.13.15 for geth with clique, and 24.4.1
+    # -- Version of the client, as in the image. Empty means 1.17.12 for geth, 1.13.15 for geth with clique, and 24.4.1
     # for goquorum.
     version: ""
     # -- `history` (only with bft): the state of every block, for calls, balances and traces. `archive`: the state of

@@ -21,10 +21,10 @@ def test_upgrade_builds_an_image_with_the_chosen_versions(new_project):
 
     project.up()
     assert versions() == [("geth 1.17.10", "0.40.0")] * 2
-    quorumkit("upgrade", project.path, "--engine-version", "1.17.11", "--cometbft", "0.40.1")
-    assert versions() == [("geth 1.17.11", "0.40.0")] * 2
+    quorumkit("upgrade", project.path, "--engine-version", "1.17.12", "--cometbft", "0.40.1")
+    assert versions() == [("geth 1.17.12", "0.40.0")] * 2
     project.on_node("rules set", "--cometbft", "0.40.1", "--yes")
-    assert versions() == [("geth 1.17.11", "0.40.1")] * 2
+    assert versions() == [("geth 1.17.12", "0.40.1")] * 2
     project.verify()
-    built = quorumkit("image", "build", "--engine-version", "1.17.11", "--cometbft", "0.40.1", "--json").json
+    built = quorumkit("image", "build", "--engine-version", "1.17.12", "--cometbft", "0.40.1", "--json").json
     assert built["id"] == project.container(1)["Image"]

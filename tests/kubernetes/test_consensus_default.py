@@ -83,7 +83,7 @@ def labels(thing: dict[str, Any]) -> str | None:
     return label
 
 
-CLIQUE, BFT = ("clique", "geth1.13.15"), ("bft", "geth1.17.11")
+CLIQUE, BFT = ("clique", "geth1.13.15"), ("bft", "geth1.17.12")
 
 
 def test_unmarked_release_keeps_its_consensus(release: Release, charts: Charts) -> None:

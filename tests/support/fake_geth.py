@@ -153,6 +153,8 @@ class FakeGeth:
 
     def engine_forkchoiceUpdatedV4(self, state: dict[str, str], attributes: dict[str, Any] | None) -> Any:
         self._require_fork(attributes, is_amsterdam=True)
+        if attributes and "targetGasLimit" not in attributes:
+            raise Refusal(-38003, "Invalid payload attributes")
         return self._forkchoice(state, attributes)
 
     def _forkchoice(self, state: dict[str, str], attributes: dict[str, Any] | None) -> Any:
@@ -320,6 +322,7 @@ def _header(block: dict[str, Any]) -> dict[str, Any]:
         "number": block["blockNumber"],
         "hash": block["blockHash"],
         "timestamp": block["timestamp"],
+        "gasLimit": hex(GAS_LIMIT),
         BEACON_ROOT: block[BEACON_ROOT],
     } | ({"slotNumber": block["slotNumber"]} if "slotNumber" in block else {})
 

@@ -6,7 +6,7 @@
     "all": "bft clique",
     "unmarked": "clique",
     "bft": {
-      "version": "1.17.11",
+      "version": "1.17.12",
       "privateTransactions": true,
       "privateByDefault": false,
       "apiModules": [

@@ -157,7 +157,7 @@ func (m *machine) transaction(ctx context.Context, found *results, t privateTran
 		return receipt, nil
 	}
 	receipt.Status = types.ReceiptStatusSuccessful
-	receipt.Logs = append(receipt.Logs, state.GetLogs(t.marker, 0, common.Hash{}, 0)...)
+	receipt.Logs = append(receipt.Logs, state.GetLogs(t.marker)...)
 	if t.To == nil {
 		created := crypto.CreateAddress(t.From, t.Nonce)
 		receipt.Contract = &created

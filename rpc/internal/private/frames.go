@@ -77,9 +77,9 @@ func (g *guard) hooks(tracer *tracing.Hooks) *tracing.Hooks {
 		tracer.EmitEnter(depth, op, from, to, input, gas, value)
 	}
 	if exit := hooks.OnExitV2; exit != nil {
-		hooks.OnExitV2 = func(depth int, output []byte, gasLeft tracing.Gas, err error, reverted bool) {
+		hooks.OnExitV2 = func(depth int, output []byte, gasLeft tracing.Gas, usage tracing.FrameGasUsage, err error, reverted bool) {
 			g.failing, g.colliding = nil, nil
-			exit(depth, output, gasLeft, err, reverted)
+			exit(depth, output, gasLeft, usage, err, reverted)
 		}
 		return &hooks
 	}

@@ -21,6 +21,7 @@ type guard struct {
 	*state.StateDB
 	frames
 	view        *view
+	marker      common.Hash
 	precompiles []common.Address
 	running     bool // the checks before execution are over
 	nonceRaised bool // of the sender
@@ -209,6 +210,8 @@ func (g *guard) SubBalance(a common.Address, amount *uint256.Int, reason tracing
 // AddLog refuses events of contracts that the transaction may only read: their other users would not see these events.
 func (g *guard) AddLog(event *types.Log) {
 	g.mayChange(event.Address, "emit events of", "contract")
+	// go-ethereum sets these fields only when it makes a receipt, but tracers and our stored receipts need them.
+	event.TxHash, event.TxIndex, event.Index = g.marker, uint(g.TxIndex()), g.LogCount()
 	g.StateDB.AddLog(event)
 	if g.onLog != nil {
 		g.onLog(event)

@@ -61,6 +61,7 @@ func (m *machine) run(ctx context.Context, private *privateState, t *Transaction
 	hooked := m.tracer != nil || t.Version >= version2 && t.To == nil
 	for {
 		state := newGuard(view)
+		state.marker = marker
 		state.SetTxContext(marker, index, uint32(index+1))
 		result, restart, err := m.try(ctx, state, hooked)
 		switch reason := restart.(type) {

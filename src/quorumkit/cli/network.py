@@ -468,7 +468,7 @@ def upgrade(
 
     \b
     quorumkit upgrade
-    quorumkit upgrade --engine-version 1.17.12 --cometbft 0.40.2
+    quorumkit upgrade --engine-version 1.17.13 --cometbft 0.40.2
     quorumkit upgrade --engine-binary ./geth --dry-run
     """
     from quorumkit.operations.lifecycle.upgrade import RequestedClient, upgrade_network

@@ -296,7 +296,7 @@ class EngineSpec(Part):
     kind: Annotated[str, OneOf(kinds)] = kinds()[0]
     """The client: go-ethereum (geth), or GoQuorum for QBFT, IBFT or Raft consensus."""
     version: str = Field(default=engine_profile(kinds()[0]).default_version, pattern=r"^\d+\.\d+\.\d+$")
-    """Default: 1.17.11 for geth; 1.13.15 for geth with clique, the last version that can seal; 24.4.1 for goquorum."""
+    """Default: 1.17.12 for geth; 1.13.15 for geth with clique, the last version that can seal; 24.4.1 for goquorum."""
     binary: str | None = None
     """Path of a client binary to use instead of building one; relative to the network directory."""
     image: str | None = Field(default=None, pattern=IMAGE)

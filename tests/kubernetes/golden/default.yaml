@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   podSelector:
@@ -78,7 +78,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   podSelector:
@@ -115,7 +115,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   minAvailable: 7
@@ -148,7 +148,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
 data:
@@ -162,7 +162,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
 ---
@@ -174,7 +174,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 data:
   quorumkit.yaml: |
@@ -203,7 +203,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -223,7 +223,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -243,7 +243,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -263,7 +263,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -283,7 +283,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -303,7 +303,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -323,7 +323,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -343,7 +343,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -363,7 +363,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -383,7 +383,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -403,7 +403,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   clusterIP: None
@@ -429,7 +429,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -451,7 +451,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
     quorumkit.org/validators: "10"
     quorumkit.org/consensus: "bft"
@@ -496,7 +496,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: node
-          image: "quorumkit/node:0.3.0.dev0-geth1.17.11"
+          image: "quorumkit/node:0.3.0.dev0-geth1.17.12"
           imagePullPolicy: Never
           args: [/node, --exchange]
           env:
@@ -668,7 +668,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
   annotations:
     helm.sh/hook: test
@@ -687,7 +687,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: verify
-      image: "quorumkit/node:0.3.0.dev0-geth1.17.11"
+      image: "quorumkit/node:0.3.0.dev0-geth1.17.12"
       imagePullPolicy: Never
       command: [quorumkit, verify, --timeout, "120"]
       args:

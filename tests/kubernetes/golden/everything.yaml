@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   podSelector:
@@ -47,7 +47,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   podSelector:
@@ -114,7 +114,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   podSelector:
@@ -151,7 +151,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   minAvailable: 3
@@ -179,7 +179,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
 data:
@@ -193,7 +193,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
 ---
@@ -205,7 +205,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 data:
   quorumkit.yaml: |
@@ -241,7 +241,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     grafana_dashboard: "1"
     helm.sh/chart: quorumkit-0.3.0-dev0
   annotations:
@@ -258,7 +258,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -278,7 +278,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -298,7 +298,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -318,7 +318,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -338,7 +338,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -358,7 +358,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -378,7 +378,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   clusterIP: None
@@ -402,7 +402,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
   annotations:
     service.example/internal: "true"
@@ -428,7 +428,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   selector:
@@ -516,7 +516,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
     quorumkit.org/validators: "5"
     quorumkit.org/consensus: "clique"
@@ -744,7 +744,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   ingressClassName: "nginx"
@@ -772,7 +772,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   ingressClassName: "nginx"
@@ -800,7 +800,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
   annotations:
     ingress.example/auth-secret: second-bank
@@ -830,7 +830,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   ingressClassName: "nginx"
@@ -858,7 +858,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   ingressClassName: "nginx"
@@ -886,7 +886,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   ingressClassName: "nginx"
@@ -913,7 +913,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
     release: prometheus
 spec:
@@ -927,7 +927,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
     release: prometheus
 spec:
@@ -950,7 +950,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
   annotations:
     helm.sh/hook: test

@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   podSelector:
@@ -76,7 +76,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   podSelector:
@@ -113,7 +113,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   minAvailable: 3
@@ -140,7 +140,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
 data:
@@ -154,7 +154,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
 ---
@@ -166,7 +166,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 data:
   quorumkit.yaml: |
@@ -198,7 +198,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -218,7 +218,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -238,7 +238,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -258,7 +258,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -278,7 +278,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   clusterIP: None
@@ -302,7 +302,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -324,7 +324,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
     quorumkit.org/validators: "4"
     quorumkit.org/consensus: "clique"
@@ -536,7 +536,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
   annotations:
     helm.sh/hook: test

@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   podSelector:
@@ -78,7 +78,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   podSelector:
@@ -115,7 +115,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   minAvailable: 2
@@ -141,7 +141,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
 data:
@@ -155,7 +155,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
 ---
@@ -167,7 +167,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 data:
   quorumkit.yaml: |
@@ -203,7 +203,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -223,7 +223,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -243,7 +243,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   type: ClusterIP
@@ -263,7 +263,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
 spec:
   clusterIP: None
@@ -289,7 +289,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
   annotations:
     quorumkit.org/warning: Not for private transactions, as it leads to any node. Use
@@ -314,7 +314,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
     quorumkit.org/validators: "3"
     quorumkit.org/consensus: "raft"
@@ -531,7 +531,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     helm.sh/chart: quorumkit-0.3.0-dev0
   annotations:
     helm.sh/hook: test

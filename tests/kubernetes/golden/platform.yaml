@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -84,7 +84,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -123,7 +123,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -152,7 +152,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -168,7 +168,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -185,7 +185,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -201,7 +201,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -215,7 +215,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -252,7 +252,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -274,7 +274,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -296,7 +296,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -318,7 +318,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -340,7 +340,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -366,7 +366,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     expose: internal
@@ -403,7 +403,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -692,7 +692,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -736,7 +736,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
@@ -769,7 +769,7 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0

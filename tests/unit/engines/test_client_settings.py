@@ -176,9 +176,9 @@ def test_dangerous_modules_need_explicit_consent(part: str, module: str) -> None
 
 
 def test_unknown_module_is_refused() -> None:
-    for rpc in ({"http": {"modules": ["eht"]}}, {"dangerous_modules": ["istanbul"]}):
+    for rpc in ({"http": {"modules": ["eht"]}}, {"dangerous_modules": ["istanbul"]}, {"dangerous_modules": ["trace"]}):
         with pytest.raises(
-            SpecError, match=r"rpc\.\w+(\.modules)?: geth has no module (eht|istanbul) \(it has eth, net"
+            SpecError, match=r"rpc\.\w+(\.modules)?: geth has no module (eht|istanbul|trace) \(it has eth, net"
         ):
             spec_of(rpc=rpc)
     spec_of(

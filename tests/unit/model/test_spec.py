@@ -110,7 +110,7 @@ def test_defaults_match_the_documentation() -> None:
     spec = parse_spec({"name": "bank"})
     assert (spec.nodes.validators, spec.nodes.observers, spec.nodes.total) == (5, 0, 5)
     assert (spec.chain_id, spec.consensus.kind, spec.consensus.period) == (1337, "bft", 1)
-    assert (spec.engine.kind, spec.engine.version, spec.engine.binary) == ("geth", "1.17.11", None)
+    assert (spec.engine.kind, spec.engine.version, spec.engine.binary) == ("geth", "1.17.12", None)
     assert (spec.engine.state, spec.genesis.gas_limit, spec.gas_is_free) == ("history", 1_000_000_000, True)
     light = parse_spec({"name": "bank", "consensus": {"kind": "clique"}})
     assert (light.engine.version, light.engine.state, light.gas_is_free) == ("1.13.15", "archive", False)

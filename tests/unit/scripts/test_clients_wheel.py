@@ -61,7 +61,7 @@ def test_wheel_has_executable_programs_and_their_licences(tmp_path: Path) -> Non
     with zipfile.ZipFile(wheel) as archive:
         listed = json.loads(archive.read("quorumkit_clients/programs.json"))["programs"]
         assert set(listed) == {
-            "geth-1.17.11",
+            "geth-1.17.12",
             "geth-1.13.15",
             "cometbft-0.40.0",
             "cometbft-0.40.1",
@@ -74,7 +74,7 @@ def test_wheel_has_executable_programs_and_their_licences(tmp_path: Path) -> Non
             assert archive.getinfo(packed).external_attr >> 16 & 0o777 == 0o755
         information = f"quorumkit_clients-{clients_wheel.VERSION}.dist-info"
         about = archive.read(f"{information}/METADATA").decode()
-        for version in ("1.17.11", "1.13.15"):
+        for version in ("1.17.12", "1.13.15"):
             assert f"https://github.com/ethereum/go-ethereum/tree/v{version}" in about
         assert about.count("example/module v1.2.3 h1:abc=") == 5
         licences = archive.read(f"{information}/licenses/LICENSES.txt").decode()

@@ -95,7 +95,7 @@ class BftEngine(GethEngine):
     """Runs geth with CometBFT. Inherits files and console from `GethEngine`."""
 
     kind = "geth"
-    default_version = "1.17.11"
+    default_version = "1.17.12"
     first_version: str | None = "1.17.10"
     last_version: str | None = None
     consensus: tuple[str, ...] = ("bft",)
@@ -125,6 +125,7 @@ class BftEngine(GethEngine):
     """Amsterdam begins with the first block, or by vote (`bridge/fork_schedule.py`). bpo3 to bpo5 are not supported:
     geth orders them after Amsterdam, whose time is not known in advance."""
     api_modules: tuple[str, ...] = ("eth", "net", "web3", "txpool", "admin", "debug", "miner")
+    """Without `trace` of geth 1.17.12: the JSON-RPC server does not guard its methods against missing history."""
     reserved_flags = rf"({RESERVED_FLAGS})|(state\.scheme|cache\.gc|blobpool\.datacap|beacon|synctarget)(\..*)?"
     spec_field_of_flag: Mapping[str, str] = {**SPEC_FIELD_OF_FLAG, "state": "engine.state"}
 

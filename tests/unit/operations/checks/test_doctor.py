@@ -54,10 +54,10 @@ def test_everything_installed(programs: Callable[[str, str], None]) -> None:
 def test_every_client_program_is_listed(programs: Callable[[str, str], None]) -> None:
     programs("go", "echo go1.24.1")
     findings = found()
-    for program, kind in ("geth 1.13.15", "clique"), ("geth 1.17.11", "bft"), ("CometBFT 0.40.0", "bft"):
+    for program, kind in ("geth 1.13.15", "clique"), ("geth 1.17.12", "bft"), ("CometBFT 0.40.0", "bft"):
         assert findings[program].text == f"not built yet; for consensus kind {kind}"
     # It is new enough for one build, but not for the other.
-    assert findings["go"].verdict == "note" and "no Go 1.25 or newer" in findings["go"].text
+    assert findings["go"].verdict == "note" and "no Go 1.25 to 1.27" in findings["go"].text
 
 
 def test_image_that_is_not_built_yet(programs: Callable[[str, str], None]) -> None:
@@ -138,7 +138,7 @@ def test_network_of_processes_asks_neither_docker_nor_a_cluster(programs, tmp_pa
 def test_pod_reports_the_client_of_its_image_and_its_own_memory(monkeypatch, tmp_path: Path) -> None:
     monkeypatch.setenv("QUORUMKIT_NODE_DIR", str(tmp_path))
     monkeypatch.setenv("QUORUMKIT_ENGINE_BINARY", str(tmp_path / "geth"))
-    monkeypatch.setattr("quorumkit.node.memory.container_limit", lambda: 2**29)
+    monkeypatch.setattr("quorumkit.util.control_groups.container_limit", lambda: 2**29)
     findings = found()
     assert findings.keys() >= {"client", "memory"} and not findings.keys() & {"go", "java", "disk", "docker"}
     assert (findings["client"].verdict, findings["memory"].text) == ("missing", "this container may use 0.5 GiB")

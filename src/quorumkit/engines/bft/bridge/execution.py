@@ -196,8 +196,7 @@ class Execution:
 
         async def ask(geth: Geth) -> Payload | None:
             for _ in range(2):
-                if self._permissions:
-                    await follow_voted_gas_limit(geth, self._permissions.rules)
+                voted = await follow_voted_gas_limit(geth, self._permissions.rules) if self._permissions else None
                 payload = await build(
                     geth,
                     self.head,
@@ -210,6 +209,7 @@ class Execution:
                     permissions=self._permissions,
                     is_amsterdam=is_amsterdam,
                     withdrawals=withdrawals,
+                    voted_gas_limit=voted,
                 )
                 if payload is not None:
                     return payload
@@ -565,6 +565,7 @@ async def build(
     permissions: Permissions | None = None,
     is_amsterdam: bool = False,
     withdrawals: Sequence[Any] = (),
+    voted_gas_limit: int | None = None,
 ) -> Payload | None:
     """Builds a payload after `parent`, which must be geth's head; None if geth has another head.
 
@@ -586,7 +587,8 @@ async def build(
     }
     if (await geth.head()).hash != parent.hash:
         return None
-    envelope = await geth.build_now(parent.hash, attributes) or await _build_in(wait, geth, parent, attributes)
+    envelope = await geth.build_now(parent.hash, attributes)
+    envelope = envelope or await _build_in(wait, geth, parent, attributes, voted_gas_limit)
     for _ in range(_MAX_REBUILDS):
         if envelope is None or envelope["executionPayload"]["transactions"] or not await geth.pending():
             break
@@ -655,9 +657,15 @@ def fitting_count(transactions: Sequence[str], used: int, max_gas: int) -> int:
     return min(fit, len(transactions) - 1, len(transactions) * max_gas // used)
 
 
-async def _build_in(wait: float, geth: Geth, parent: Head, attributes: dict[str, Any]) -> dict[str, Any] | None:
+async def _build_in(
+    wait: float, geth: Geth, parent: Head, attributes: dict[str, Any], voted_gas_limit: int | None
+) -> dict[str, Any] | None:
     """Builds a block with the standard Engine API. geth returns its current result, which is an empty block until the
     first full block is ready. It does not build again for the same attributes."""
+    if SLOT in attributes:  # from Amsterdam on, this API requires a target, which replaces geth's own
+        header = await geth.call("eth_getHeaderByHash", parent.hash)
+        with expecting("geth: eth_getHeaderByHash"):
+            attributes = attributes | {"targetGasLimit": hex(voted_gas_limit or int(header["gasLimit"], 16))}
     verdict = await geth.forkchoice(parent.hash, attributes=attributes)
     if not verdict.valid:
         raise RpcError(f"geth: no payload: {verdict.status} ({verdict.reason})")

@@ -12,9 +12,9 @@ from quorumkit.errors import RpcError
 from quorumkit.model.rules import GAS_LIMIT, GAS_LIMITS
 
 
-async def follow_voted_gas_limit(geth: Geth, rules: str) -> None:
-    """Sets geth's target to the limit in the rules contract at the address `rules`. Without a valid limit there, geth
-    keeps its target. Call it before each build, as geth forgets the target when it restarts.
+async def follow_voted_gas_limit(geth: Geth, rules: str) -> int | None:
+    """Sets geth's target to the limit in the rules contract at the address `rules`, and returns it. Without a valid
+    limit there, geth keeps its target. Call it before each build, as geth forgets the target when it restarts.
 
     Raises:
         GethGoneError: geth did not answer.
@@ -25,7 +25,9 @@ async def follow_voted_gas_limit(geth: Geth, rules: str) -> None:
     except GethGoneError:
         raise
     except RpcError:  # a block with the old target is better than no block
-        return
+        return None
     limit = int.from_bytes(bytes.fromhex(result[2:]))  # the result is empty without the contract
-    if limit in GAS_LIMITS:
-        await geth.call("miner_setGasLimit", hex(limit))
+    if limit not in GAS_LIMITS:
+        return None
+    await geth.call("miner_setGasLimit", hex(limit))
+    return limit
