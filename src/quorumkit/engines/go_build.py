@@ -23,7 +23,7 @@ from quorumkit.errors import EngineError
 from quorumkit.util.files import cache_directory, sha256_of
 from quorumkit.util.reporting import Progress, one_line
 
-_PACKAGE_SECONDS = 0.4
+_PACKAGE_SECONDS = 0.45
 """Processor time that a package takes to compile on a slow machine, on average."""
 _FIRST_GUESS_WEIGHT = 200
 """Number of packages after which the measured speed counts as much as `_PACKAGE_SECONDS`. The first packages alone

@@ -26,6 +26,7 @@ def process_limit(groups: Path = Path("/proc/self/cgroup"), limits: Iterable[Pat
         for line in groups.read_text(encoding="utf-8").splitlines():
             _, controllers, name = line.split(":", 2)
             if controllers in ("", "memory"):
-                own |= {group := Path(name.lstrip("/")), *group.parents}
+                path = Path(name.lstrip("/"))
+                own |= {path, *path.parents}
     found = (container_limit([top.parent / group / top.name]) for top in limits for group in own)
     return min(filter(None, found), default=None)
