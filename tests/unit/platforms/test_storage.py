@@ -28,7 +28,8 @@ def inside(volume: Path, tmp_path: Path) -> Inside:
     """Runs commands with the volume in place of /node, and this machine's own programs in place of busybox."""
     programs = tmp_path / "programs"
     programs.mkdir()
-    (programs / "busybox").write_text('#!/bin/sh\nexec "$@"\n')
+    # BusyBox's tar restores modes for every user, and GNU tar by default only for root.
+    (programs / "busybox").write_text('#!/bin/sh\nTAR_OPTIONS=--same-permissions exec "$@"\n')
     (programs / "busybox").chmod(0o755)
 
     def run(command: Sequence[str]) -> list[str]:

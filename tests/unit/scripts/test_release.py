@@ -90,7 +90,9 @@ def test_development_version_is_not_released() -> None:
 def git(folder: Path, *words: str) -> str:
     require("git")
     identity = ["-c", "user.name=a", "-c", "user.email=a@example.org"]
-    return subprocess.run(["git", *identity, *words], cwd=folder, check=True, capture_output=True, text=True).stdout
+    trust = ["-c", f"safe.directory={folder}"]  # the checkout may belong to another user
+    done = subprocess.run(["git", *identity, *trust, *words], cwd=folder, check=True, capture_output=True, text=True)
+    return done.stdout
 
 
 def test_checkout_and_its_package_report_the_commit(tmp_path: Path) -> None:
