@@ -101,6 +101,8 @@ class Evm:
         self.gas_of_last = 0
         """Gas used by the code, before refunds."""
         self._state = _State(AtomicDB(), self._block(), BLANK_ROOT_HASH)
+        self._calls: dict[tuple[Any, ...], Outcome] = {}
+        """Outcomes of `call` since the last transaction."""
         self._slots: dict[tuple[bytes, int], int] = {}
         """Values of the slots that were compared with `_known`, as py-evm is slow even at reading them."""
         for account, value in alloc.items():
@@ -129,6 +131,7 @@ class Evm:
             state.commit(before)
             for place in state.writes:
                 self._slots.pop(place, None)
+            self._calls.clear()
         else:
             state.revert(before)
         state.lock_changes()  # makes storage cold again and resets refunds
@@ -150,7 +153,10 @@ class Evm:
     def call(self, sender: str, to: str, data: str) -> Outcome:
         """`eth_call`, for tests of other code than the contract. An outcome that depends on the time is reused until
         the hour changes."""
-        return self._reused(sender, to, data, GAS_OF_A_TRANSACTION, (self.timestamp // 3600,))
+        call = sender, to, data, self.timestamp // 3600
+        if call not in self._calls:
+            self._calls[call] = self._reused(sender, to, data, GAS_OF_A_TRANSACTION, call[3:])
+        return self._calls[call]
 
     def _reused(self, sender: str, to: str, data: str, gas: int, time: tuple[int, ...]) -> Outcome:
         """Runs a call and reverts it. As py-evm is slow, returns an earlier outcome if all that it read is the same."""
@@ -183,6 +189,7 @@ class Evm:
         state.lock_changes()
         state.persist()
         self._slots.clear()
+        self._calls.clear()
 
     def storage(self, at: str, slot: str) -> str:
         """`eth_getStorageAt`."""
