@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumkit.engines.base import Binary, installer_of
+from quorumkit.engines.base import Binary, Installer, installer_of
 from quorumkit.engines.binaries import only_for
 from quorumkit.errors import EngineError
 from quorumkit.model.engine import engine_profile
@@ -23,19 +23,27 @@ def geth() -> Binary:
     return installer_of("geth", "clique").install(engine_profile("geth", "clique").default_version, progress=silent)
 
 
-@pytest.fixture(scope="session")
-def bft() -> Binary:
-    """Current geth and CometBFT, from QUORUMKIT_BFT_GETH or the cache.
-
-    If they are unavailable, tests are skipped, or fail in CI.
-    """
+def _install_bft(installer: Installer) -> Binary:
     named = os.environ.get("QUORUMKIT_BFT_GETH")
+    version = engine_profile("geth", "bft").default_version
     try:
-        return only_for((), installer_of("geth", "bft")).install(
-            engine_profile("geth", "bft").default_version, override=Path(named) if named else None, progress=silent
-        )
+        return installer.install(version, override=Path(named) if named else None, progress=silent)
     except EngineError as error:
         unavailable(f"{error.message}; {error.hint}")
+
+
+@pytest.fixture(scope="session")
+def bft() -> Binary:
+    """Current geth and all shipped versions of CometBFT, from QUORUMKIT_BFT_GETH or the cache."""
+    return _install_bft(installer_of("geth", "bft"))
+
+
+@pytest.fixture
+def default_network(tmp_path: Path) -> Iterator[RunningNetwork]:
+    """An empty network directory. It needs only the clients of `make up`, so `make test` compiles no further ones."""
+    _install_bft(only_for((), installer_of("geth", "bft")))
+    yield RunningNetwork(tmp_path / "mynet")
+    destroy(tmp_path / "mynet")
 
 
 @pytest.fixture

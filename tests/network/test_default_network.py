@@ -15,7 +15,6 @@ from urllib.parse import urlencode
 import psutil
 import pytest
 
-from quorumkit.engines.base import Binary
 from quorumkit.errors import RpcError
 from quorumkit.faults.linux import shift_clock
 from quorumkit.platforms.addons import prometheus_config, shared_file
@@ -29,8 +28,8 @@ NAMES = [f"node{number}" for number in range(1, 6)]
 
 
 @pytest.mark.smoke
-def test_five_nodes_start_verify_stop_and_continue(bft: Binary, new_network: Callable[[str], RunningNetwork]) -> None:
-    network = new_network("mynet")
+def test_five_nodes_start_verify_stop_and_continue(default_network: RunningNetwork) -> None:
+    network = default_network
     answer = network.run("up", "-n", "5", "--verify", "--json").json
     assert answer["verify"]["ok"] is True
     assert answer["verify"]["reads"] == dict.fromkeys(NAMES, 42)
