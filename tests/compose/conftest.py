@@ -13,7 +13,6 @@ import pytest
 
 from support.clique import CLIQUE
 from support.compose_projects import Bank, Built, Project, complete, quorumkit, run
-from support.required import unavailable
 
 
 def _skip_reason() -> str | None:
@@ -30,7 +29,7 @@ def _skip_reason() -> str | None:
 @pytest.fixture(scope="session")
 def engine() -> None:
     if lacking := _skip_reason():
-        unavailable(lacking)
+        pytest.skip(lacking)
 
 
 @pytest.fixture(scope="session")

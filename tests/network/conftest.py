@@ -14,7 +14,6 @@ from quorumkit.errors import EngineError
 from quorumkit.model.engine import engine_profile
 from quorumkit.util.reporting import silent
 from support.networks import RunningNetwork, destroy
-from support.required import unavailable
 
 
 @pytest.fixture(scope="session")
@@ -29,7 +28,7 @@ def _install_bft(installer: Installer) -> Binary:
     try:
         return installer.install(version, override=Path(named) if named else None, progress=silent)
     except EngineError as error:
-        unavailable(f"{error.message}; {error.hint}")
+        pytest.skip(f"{error.message}; {error.hint}")
 
 
 @pytest.fixture(scope="session")

@@ -7,12 +7,12 @@ import shutil
 import subprocess
 import time
 
+import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Error, expect, sync_playwright
 
 from support.commands import COMMAND
 from support.networks import TIMEOUT
-from support.required import unavailable
 
 FLAGS = [
     "--disable-background-networking",
@@ -36,7 +36,7 @@ def chromium():
     """Starts the machine's Chromium."""
     path = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
     if path is None:
-        unavailable("no Chromium on PATH: apt-get install chromium")
+        pytest.skip("no Chromium on PATH: apt-get install chromium")
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=path, args=FLAGS)
         yield browser

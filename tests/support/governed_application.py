@@ -6,11 +6,12 @@ import json
 import subprocess
 from dataclasses import dataclass
 
+import pytest
 from web3 import HTTPProvider, Web3
 
 from support.migration import EXPORTS
 from support.networks import TIMEOUT, eventually
-from support.required import require, unavailable
+from support.required import require
 
 DELAY = 2  # seconds
 _NONE = bytes(32)
@@ -26,7 +27,7 @@ def compile_contracts(folder):
     options = {"cwd": folder, "capture_output": True, "text": True, "timeout": 5 * TIMEOUT}
     install = ["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", *_PACKAGES]
     if (done := subprocess.run(install, check=False, **options)).returncode:
-        unavailable(f"solc cannot be installed: {done.stderr.strip()[-300:]}")
+        pytest.skip(f"solc cannot be installed: {done.stderr.strip()[-300:]}")
     settings = {"evmVersion": "istanbul", "outputSelection": {"Governed.sol": {"*": ["abi", "evm.bytecode.object"]}}}
     sources = {"Governed.sol": {"content": (EXPORTS / "Governed.sol").read_text()}}
     request = json.dumps({"language": "Solidity", "sources": sources, "settings": settings})

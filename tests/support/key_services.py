@@ -15,20 +15,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from quorumkit.model.key_files import key_files, read_key
 from quorumkit.model.node_keys import load_account_keys
 from support.certificates import authority, certify
 from support.ports import free_ports
-from support.required import skip_unless, unavailable
 from support.waiting import poll
 
 VAULT = os.environ.get("QUORUMKIT_VAULT") or shutil.which("vault")
-_NO_VAULT = "no vault on PATH or in QUORUMKIT_VAULT"
-needs_vault = skip_unless(VAULT, _NO_VAULT)
+needs_vault = pytest.mark.skipif(not VAULT, reason="no vault on PATH or in QUORUMKIT_VAULT")
 
 SOFTHSM = next(map(str, Path("/usr/lib").glob("softhsm/libsofthsm2.so")), None)
-_NO_SOFTHSM = "SoftHSM2 is not installed"
-needs_softhsm = skip_unless(SOFTHSM, _NO_SOFTHSM)
+needs_softhsm = pytest.mark.skipif(not SOFTHSM, reason="SoftHSM2 is not installed")
 PIN = "123456"
 
 
@@ -64,8 +63,6 @@ class Vault:
 def running_vault(home: Path, host: str | None = None) -> Iterator[Vault]:
     """Runs Vault in memory, with the transit engine and its key `quorumkit`. With `host`, an address of this machine
     that containers reach, it also listens there, with TLS."""
-    if not VAULT:
-        unavailable(_NO_VAULT)
     vault = Vault(free_ports(2)[0], secrets.token_hex(16))
     options = [f"-dev-listen-address=127.0.0.1:{vault.port}", f"-dev-root-token-id={vault.token}"]
     if host:
@@ -96,8 +93,6 @@ def running_vault(home: Path, host: str | None = None) -> Iterator[Vault]:
 
 def softhsm_token(folder: Path) -> dict[str, str]:
     """Creates the token `nodes` with the AES key `quorumkit`, and returns the environment that uses it."""
-    if not SOFTHSM:
-        unavailable(_NO_SOFTHSM)
     (folder / "tokens").mkdir()
     (folder / "softhsm2.conf").write_text(f"directories.tokendir = {folder / 'tokens'}\nlog.level = ERROR\n")
     (folder / "aes").write_text(os.urandom(16).hex())  # softhsm2-util reads the key as a line of text

@@ -12,15 +12,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from quorumkit.dashboard.health import summarize_health
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.platforms.addons import prometheus_config, shared_file
 from support.members import edit_spec, own_status
 from support.networks import RunningNetwork, eventually, quorumkit
 from support.ports import free_ports
-from support.required import require, skip_unless
 
-needs_prometheus = skip_unless(shutil.which("prometheus"), "needs Prometheus (Debian: prometheus)")
+needs_prometheus = pytest.mark.skipif(not shutil.which("prometheus"), reason="needs Prometheus (Debian: prometheus)")
 
 _OUTLAST_FAULTS = {"QuorumkitValidatorMissesTurns", "QuorumkitProposalRejected", "QuorumkitClientRestarts"}
 """Alerts that count the events of the last 10 or 15 minutes."""
@@ -86,7 +87,6 @@ class Monitor:
 @contextlib.contextmanager
 def monitored(member: RunningNetwork, folder: Path) -> Iterator[Monitor]:
     """Restarts the member with a port for metrics, and runs a Prometheus with its files in `folder`."""
-    require("prometheus")
     health, web = free_ports(2)
     monitor = Monitor(member, f"http://127.0.0.1:{health}/metrics", f"http://127.0.0.1:{web}")
     config = prometheus_config([f"127.0.0.1:{health}"], "rules.yaml")

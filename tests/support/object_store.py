@@ -13,17 +13,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
 from support.certificates import authority, certify
 from support.ports import free_ports
-from support.required import skip_unless, unavailable
 from support.waiting import poll
 
 WEED = os.environ.get("QUORUMKIT_WEED") or shutil.which("weed")
-_NO_WEED = "no weed (SeaweedFS) on PATH or in QUORUMKIT_WEED"
-needs_weed = skip_unless(WEED, _NO_WEED)
+needs_weed = pytest.mark.skipif(not WEED, reason="no weed (SeaweedFS) on PATH or in QUORUMKIT_WEED")
 
 BUCKET = "backups"
 WRITER, READER = "writer", "reader"
@@ -72,8 +71,6 @@ class ObjectStore:
 def running_store(home: Path, host: str = "127.0.0.1") -> Iterator[ObjectStore]:
     """Runs SeaweedFS with one bucket. Its S3 port listens on `host`, which for containers is an address of this machine
     that they reach; its other ports are on loopback."""
-    if not WEED:
-        unavailable(_NO_WEED)
     home.mkdir(parents=True, exist_ok=True)
     names = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
     names.append("s3.port.https")

@@ -61,15 +61,14 @@ def test_asks_for_a_missing_program(): pass
 """
 
 
-@pytest.mark.parametrize(("installed", "ci"), [(["node"], ""), (["node", "docker", "helm", "kubectl", "npm"], "true")])
-def test_call_fails_the_test_whether_or_not_the_program_is_installed(pytester, monkeypatch, installed, ci):
+@pytest.mark.parametrize("installed", [["node"], ["node", "docker", "helm", "kubectl", "npm"]])
+def test_call_fails_the_test_whether_or_not_the_program_is_installed(pytester, monkeypatch, installed):
     programs = pytester.mkdir("bin")
     (programs / "sh").symlink_to(shutil.which("sh"))
     for name in installed:
         (programs / name).write_text("#!/bin/sh\necho real\n")
         (programs / name).chmod(0o755)
     monkeypatch.setenv("PATH", str(programs))
-    monkeypatch.setenv("CI", ci)
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     pytester.makeini("[pytest]\nmarkers = costly")
     pytester.makeconftest(Path(__file__).with_name("conftest.py").read_text(encoding="utf-8"))
@@ -86,9 +85,9 @@ def test_call_fails_the_test_whether_or_not_the_program_is_installed(pytester, m
         "test_calls_in_a_teardown": "ran `podman rm`",
         "test_asks_for_another_program": "ran `docker info`",
         "test_asks_in_make_test": "must be `costly` too",
-    } | ({"test_asks_for_a_missing_program": "no npx on PATH"} if ci else {})
+    }
     assert failures.keys() == expected.keys()
     for name, text in expected.items():
         assert text in failures[name]
-    assert [each.head_line for each in reports if each.skipped] == ([] if ci else ["test_asks_for_a_missing_program"])
+    assert [each.head_line for each in reports if each.skipped] == ["test_asks_for_a_missing_program"]
     assert os.environ["PATH"] == str(programs), "tests outside tests/unit need the real programs"

@@ -33,7 +33,7 @@ from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.util.reporting import silent
 from support.commands import COMMAND
-from support.object_store import READER, running_store
+from support.object_store import READER, needs_weed, running_store
 from support.samples import bft_addresses
 from support.waiting import poll
 
@@ -48,6 +48,8 @@ NIGHTS = [datetime(2026, 1, 1, 2, tzinfo=UTC) + timedelta(days=days) for days in
 
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
+    if needs_weed.args[0]:
+        pytest.skip(needs_weed.kwargs["reason"])
     with running_store(tmp_path_factory.mktemp("store")) as running:
         yield running
 

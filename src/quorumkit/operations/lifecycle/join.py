@@ -122,9 +122,8 @@ def join_network(
         copy_chain(spec, own.chain, node, progress)
     if _awaits_approval(directory.node(node_names(spec)[0]), spec):
         network.platform.install(progress)
-        if (
-            spec.runtime == "process"
-        ):  # the node starts after this command, so it must have any CometBFT that it may need
+        if spec.runtime == "process":
+            # The node learns its network's CometBFT only after this command has ended, so it must have all of them.
             installer_for(spec).install(
                 spec.engine.version,
                 override=directory.engine_override(spec),

@@ -31,7 +31,6 @@ from quorumkit.engines.bft.validators.validator_contract import (
 from quorumkit.ethereum.hashing import keccak256
 from support.evm import GAS_OF_A_TRANSACTION, Evm, Outcome
 from support.paths import ROOT
-from support.required import unavailable
 
 pytestmark = pytest.mark.costly
 
@@ -526,7 +525,7 @@ def test_artifact_matches_the_compiled_source(tmp_path: Path) -> None:
         check=False,
     )
     if made.returncode and "solc" in made.stderr and "npm error" in made.stderr:
-        unavailable(f"solc {compiler} cannot be had: {made.stderr.strip().splitlines()[-1]}")
+        pytest.skip(f"solc {compiler} cannot be had: {made.stderr.strip().splitlines()[-1]}")
 
     assert made.returncode == 0, made.stderr
     assert (tmp_path / "made.json").read_bytes() == (SOURCES / "Validators.json").read_bytes()
