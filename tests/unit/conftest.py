@@ -50,6 +50,14 @@ def cache(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.fixture(autouse=True)
+def no_downloads(cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes a test fail at once if it builds a real client, which would otherwise just take minutes."""
+    monkeypatch.setenv("GOMODCACHE", f"{cache}-modules")
+    monkeypatch.setenv("GOPROXY", "off")
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+
+
+@pytest.fixture(autouse=True)
 def isolated_ports(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lets networks get the default ports, whatever else runs on this machine. Unit tests never listen on them.
 

@@ -309,6 +309,7 @@ async def test_silent_process_that_restarts_alone_leaves_its_group_running(
         (sys.executable, "-c", CLIENT, "3"),
         ready=LogReadinessProbe("IPC endpoint opened".__eq__),
         restarts_alone=True,
+        stop_timeout=0.2,  # it ignores SIGTERM
         liveness=LivenessProbe(Path("data/client.ipc"), "eth_blockNumber"),
     )
     log = Log()

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from ruamel.yaml import YAML
@@ -251,6 +252,7 @@ async def test_new_node_of_a_member_waits_for_approval(stage: Stage, monkeypatch
 
     monkeypatch.setattr(processes, "spawn", spawn)
     monkeypatch.setattr(processes.ProcessPlatform, "install", lambda *_: None)
+    monkeypatch.setattr(join, "installer_for", installer_for := Mock())
     await stage.join()
     exchange = member_ports(stage.ledger.read_spec(), stage.ledger.node("node2")).exchange
     shutil.rmtree(stage.ledger.node("node2") / "exchange")
@@ -258,6 +260,7 @@ async def test_new_node_of_a_member_waits_for_approval(stage: Stage, monkeypatch
     result = await stage.join(name=None)
     assert (result.code, "quorumkit node replace insurer" in result.out) == (3, True), result.err
     assert f"--exchange-bind {exchange}" in " ".join(started[0])
+    installer_for.return_value.install.assert_called_once()  # no command will be there to build another CometBFT
     assert len([*stage.ledger.removed.iterdir()]) == 1, "the old keys are kept"
 
 

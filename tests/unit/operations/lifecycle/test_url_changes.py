@@ -42,8 +42,8 @@ def test_new_network_reports_no_change(generated: NetworkDirectory) -> None:
     assert changed_urls({}, at(1, 2), spec_of(2)) == []
 
 
-def test_holder_of_the_old_port_is_named(taken: int) -> None:
-    before = {"node1": "http://127.0.0.1:1", "node2": f"http://127.0.0.1:{taken}"}
+def test_holder_of_the_old_port_is_named(taken: int, closed_port: int) -> None:
+    before = {"node1": f"http://127.0.0.1:{closed_port}", "node2": f"http://127.0.0.1:{taken}"}
     found = changed_urls(before, at(9001, 9002), spec_of(2))
     assert [(move.node, move.after) for move in found] == [
         ("node1", "http://127.0.0.1:9001"),
@@ -51,7 +51,7 @@ def test_holder_of_the_old_port_is_named(taken: int) -> None:
     ]
     [line] = describe_moves(found)
     assert line.startswith(
-        "RPC URLs changed: node1 had http://127.0.0.1:1 and has http://127.0.0.1:9001 (and 1 more): "
+        f"RPC URLs changed: node1 had http://127.0.0.1:{closed_port} and has http://127.0.0.1:9001 (and 1 more): "
     )
     assert f"port {taken} is in use by " in line
 
