@@ -62,7 +62,7 @@ RACE_TEST = "tests/checkout/test_go_races.py::test_package_has_no_data_race"
 SHARE_SECONDS = {"usual": 240, "slow": 150}
 """Size of a share of the rotation. Each run has one of each kind, and the usual tests come round more often."""
 LONGEST_SECONDS = 300
-"""Only `.ci/run all` has groups that take longer."""
+"""Only `.ci/run all` has groups of slow tests that take longer."""
 
 _GROUP_SECONDS = 100
 """Independent tests of a file run in one pytest up to this time, as each pytest takes seconds to start."""
@@ -80,6 +80,8 @@ class Case:
     markers: frozenset[str] = frozenset()
     shares_fixture: bool = False
     """Whether it uses a fixture of its module, which is usually a network."""
+    will_skip: bool = False
+    """Such a test takes no time, whatever was measured on a machine that had its program."""
 
     @property
     def file(self) -> str:
@@ -142,6 +144,7 @@ def form_groups(cases: Sequence[Case], durations: Mapping[str, float]) -> list[G
         total = 0.0
         for case in row:
             seconds = durations.get(case.id, _GUESS_IN_GROUP if shares_fixture and tests else _GUESS_ALONE)
+            seconds = 0 if case.will_skip else seconds
             # A change chooses single cases of the test for races.
             is_full = total + seconds > _GROUP_SECONDS or case.id.startswith(RACE_TEST)
             if tests and is_full and not shares_fixture:
@@ -154,7 +157,7 @@ def form_groups(cases: Sequence[Case], durations: Mapping[str, float]) -> list[G
 
 
 def can_rotate(group: Group) -> bool:
-    return group.kind in SHARE_SECONDS and group.seconds <= LONGEST_SECONDS
+    return group.kind == "usual" or (group.kind == "slow" and group.seconds <= LONGEST_SECONDS)
 
 
 def split(groups: Sequence[Group], seconds: float) -> list[list[Group]]:

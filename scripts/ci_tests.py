@@ -29,6 +29,8 @@ from ci_results import ROOT, Result, git, read_results, summarise, write_result
 
 DURATIONS = ROOT / ".ci/seconds.json"
 
+_NETWORK_OF_THE_SESSION = "started_bank"
+"""The tests of containers share this fixture's network. Other fixtures of the session only provide programs."""
 _RECENT = 24 * 3600
 """Commits of this many seconds before the newest one count as changes, unless `--since` names a commit."""
 
@@ -39,17 +41,24 @@ def collect(selection: Sequence[str]) -> list[Case]:
 
     class Collector:
         def pytest_collection_finish(self, session: pytest.Session) -> None:
-            for item in session.items:
-                # A fixture with an underscore only cleans up.
-                fixtures = (found[-1] for name, found in item._fixtureinfo.name2fixturedefs.items() if name[0] != "_")
-                markers = frozenset(each.name for each in item.iter_markers())
-                cases.append(Case(item.nodeid, markers, any(each.scope in ("module", "class") for each in fixtures)))
+            cases.extend(map(_case_of, session.items))
 
     with contextlib.redirect_stdout(io.StringIO()) as output:
         code = pytest.main(["--collect-only", "-qq", *selection], [Collector()])
     if code:
         sys.exit(f"{output.getvalue()}error: the tests cannot be collected")
     return cases
+
+
+def _case_of(item: pytest.Item) -> Case:
+    # A fixture with an underscore only cleans up.
+    scopes = {found[-1].scope for name, found in item._fixtureinfo.name2fixturedefs.items() if name[0] != "_"}
+    return Case(
+        item.nodeid,
+        frozenset(each.name for each in item.iter_markers()),
+        shares_fixture=bool(scopes & {"module", "class"}) or _NETWORK_OF_THE_SESSION in item.fixturenames,
+        will_skip=any(each.args[0] is True for each in item.iter_markers("skipif")),
+    )
 
 
 def changed_files(since: str | None) -> list[str]:

@@ -17,6 +17,7 @@ suites = st.lists(
         st.sampled_from(FILES),
         st.frozensets(st.sampled_from(["slow", "release", "compose", "kubernetes", "cluster"]), max_size=2),
         st.booleans(),
+        st.booleans(),
         st.none() | st.integers(1, 400),
     ),
     max_size=30,
@@ -48,8 +49,8 @@ def test_each_run_has_the_core_and_the_rotation_comes_to_all_other_tests(rows, f
 
     assert {case.id for case in cases if case.kind == "core"} <= set.intersection(*runs)
     for group in groups:
-        is_left_to_others = group.kind in ("make", "release") or group.seconds > LONGEST_SECONDS
-        assert set(group.tests) <= set.union(*runs) or (is_left_to_others and group.kind != "core")
+        is_too_long = group.kind == "slow" and group.seconds > LONGEST_SECONDS
+        assert set(group.tests) <= set.union(*runs) or group.kind in ("make", "release") or is_too_long
 
 
 def test_tests_that_share_a_network_stay_together_and_in_order():
