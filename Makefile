@@ -29,19 +29,22 @@ up: setup ## Start five nodes in ./mynet and verify them (N=5 DIR=mynet)
 down: setup ## Stop the nodes; their chain and keys stay
 	@$(bin)/quorumkit down $(DIR)
 
-test: test-go test-python ## Run the unit tests of Go and Python, and a real network (PYTEST_ARGS="-k verify")
+# Each half leaves a processor idle at times: Go while it compiles one large package, and pytest while it collects.
+test: setup-dev ## Run the unit tests of Go and Python, and a real network (PYTEST_ARGS="-k verify")
+	@$(MAKE) --no-print-directory --jobs 2 --keep-going test-go test-python
 
 test-go: setup-dev
 	@$(bin)/python scripts/go.py test ./...
 
 # The real networks take longest, so they begin first. Each worker imports all files that pytest is given.
 unit_and_smoke = $(shell grep -rl --include='*.py' mark.smoke tests/network) tests/unit
+workers = -n auto --dist worksteal
 
 test-python: setup-dev
-	@$(bin)/python -m pytest $(unit_and_smoke) -m "(smoke or not network) and not costly and not slow" -n auto $(PYTEST_ARGS)
+	@$(bin)/python -m pytest $(unit_and_smoke) -m "(smoke or not network) and not costly and not slow" $(workers) $(PYTEST_ARGS)
 
 test-costly: setup-dev ## Run the unit tests that take too long for `make test`
-	@$(bin)/python -m pytest $(unit_and_smoke) -m "(smoke or not network) and costly and not slow" -n auto $(PYTEST_ARGS)
+	@$(bin)/python -m pytest $(unit_and_smoke) -m "(smoke or not network) and costly and not slow" $(workers) $(PYTEST_ARGS)
 
 test-all: ## Run all checks and tests, which takes hours; needs Docker and a cluster (see `.ci/run --help`)
 	@.ci/run all
