@@ -15,7 +15,7 @@ from typing import Literal
 
 CORE = {
     "the README": ["network/test_readme.py", "compose/test_readme_compose.py", "kubernetes/test_readme_helm.py"],
-    "a failed node": ["network/scenarios/test_default_consensus.py"],
+    "a failed node": ["network/scenarios/test_default_consensus.py::test_network_survives_*"],
     "a backup": ["network/test_backup.py"],
     "private contracts": ["network/test_private_finality.py", "network/test_private_rules.py"],
     "every stored format": [
@@ -24,7 +24,7 @@ CORE = {
         "network/test_earlier_private.py",
     ],
 }
-"""Files in tests/ that each run has, except for their slow tests. Each run also tests the chart's templates."""
+"""Files and tests in tests/ that each run has, except for slow tests. Each run also tests the chart's templates."""
 
 AREAS = {
     "charts/*": ["kubernetes/*"],
@@ -66,8 +66,9 @@ LONGEST_SECONDS = 300
 
 _GROUP_SECONDS = 100
 """Independent tests of a file run in one pytest up to this time, as each pytest takes seconds to start."""
-_GUESS_ALONE, _GUESS_IN_GROUP = 45, 5
-"""Seconds for a test that was never measured: with a network of its own, and with that of an earlier test."""
+_GUESS_ALONE, _GUESS_IN_GROUP, _GUESS_TEMPLATE = 45, 5, 1
+"""Seconds for a test that was never measured: with a network of its own, with that of an earlier test, and with Helm
+alone."""
 
 Kind = Literal["make", "core", "usual", "slow", "release"]
 
@@ -88,6 +89,10 @@ class Case:
         return file_of(self.id)
 
     @property
+    def is_of_templates(self) -> bool:
+        return "kubernetes" in self.markers and "cluster" not in self.markers
+
+    @property
     def kind(self) -> Kind:
         """`make` stands for the tests that `make test` and `make test-costly` must run."""
         if "release" in self.markers:
@@ -96,8 +101,7 @@ class Case:
             return "slow"
         if self.file.startswith("tests/unit/") or "smoke" in self.markers:
             return "make"
-        is_template = "kubernetes" in self.markers and "cluster" not in self.markers
-        return "core" if is_template or _matches(self.file, chain(*CORE.values())) else "usual"
+        return "core" if self.is_of_templates or _matches(self.id, chain(*CORE.values())) else "usual"
 
 
 @dataclass(frozen=True, order=True)
@@ -114,6 +118,11 @@ class Group:
     def file(self) -> str:
         return file_of(self.tests[0])
 
+    @property
+    def weight(self) -> int:
+        """Number of workers that the group occupies. Pods have the largest networks, and keep the cluster busy too."""
+        return 2 if self.uses_images and self.file.startswith("tests/kubernetes/") else 1
+
 
 @dataclass(frozen=True)
 class Plan:
@@ -128,8 +137,9 @@ def file_of(test: str) -> str:
     return test.partition("::")[0]
 
 
-def _matches(file: str, patterns: Iterable[str]) -> bool:
-    return any(fnmatchcase(file, f"tests/{pattern}") for pattern in patterns)
+def _matches(test: str, patterns: Iterable[str]) -> bool:
+    """Returns whether a pattern names the test, or its file."""
+    return any(fnmatchcase(test if "::" in each else file_of(test), f"tests/{each}") for each in patterns)
 
 
 def form_groups(cases: Sequence[Case], durations: Mapping[str, float]) -> list[Group]:
@@ -143,8 +153,10 @@ def form_groups(cases: Sequence[Case], durations: Mapping[str, float]) -> list[G
         tests: list[str] = []
         total = 0.0
         for case in row:
-            seconds = durations.get(case.id, _GUESS_IN_GROUP if shares_fixture and tests else _GUESS_ALONE)
-            seconds = 0 if case.will_skip else seconds
+            guess = _GUESS_IN_GROUP if shares_fixture and tests else _GUESS_ALONE
+            seconds = (
+                0 if case.will_skip else durations.get(case.id, _GUESS_TEMPLATE if case.is_of_templates else guess)
+            )
             # A change chooses single cases of the test for races.
             is_full = total + seconds > _GROUP_SECONDS or case.id.startswith(RACE_TEST)
             if tests and is_full and not shares_fixture:

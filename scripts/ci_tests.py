@@ -89,13 +89,14 @@ def run(plan: Plan, results: Path, workers: int, deadline: float) -> list[Group]
     running: dict[Future[int], _Running] = {}
 
     def may_start(group: Group) -> bool:
-        must_wait = group.uses_images and any(each.group.uses_images for each in running.values())
+        is_full = sum(each.group.weight for each in running.values()) >= workers
+        must_wait = is_full or (group.uses_images and any(each.group.uses_images for each in running.values()))
         return not must_wait and (group in plan.required or time.monotonic() + group.seconds <= deadline)
 
     with ThreadPoolExecutor(workers) as threads:
         try:
             while True:
-                while len(running) < workers and (group := next(filter(may_start, waiting), None)):
+                while group := next(filter(may_start, waiting), None):
                     waiting.remove(group)
                     started.append(group)
                     job = _start(group, results)
@@ -160,7 +161,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--list", action="store_true", help="print the groups, and run nothing")
     add("--since", metavar="COMMIT", help="the changes are those after this commit (default: those of the last day)")
     add("--turn", type=int, help="the turn of the rotation (default: the number of commits)")
-    add("--workers", type=int, default=os.cpu_count(), help="groups at once (default: one for each processor)")
+    add("--workers", type=int, default=(os.cpu_count() or 1) + 1, help="groups at once (default: processors + 1)")
     add("--seconds", type=int, default=0, help="tests of the changed areas start only if they can end in this time")
     add("--results", type=Path, required=True, help="the file with the results so far; logs are written beside it")
     return parser

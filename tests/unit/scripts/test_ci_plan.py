@@ -1,5 +1,6 @@
 """The choice of tests for a run of CI."""
 
+import re
 from itertools import chain
 
 import pytest
@@ -90,8 +91,8 @@ def test_changed_tests_come_first_and_then_the_changed_areas_in_turn(monkeypatch
 
 
 @pytest.mark.parametrize("pattern", sorted({*chain(*CORE.values(), *AREAS.values())}))
-def test_core_and_areas_name_tests_that_exist(pattern, test_files):
-    assert any(ci_plan._matches(file, [pattern]) for file in test_files)
+def test_core_and_areas_name_tests_that_exist(pattern, tests):
+    assert any(ci_plan._matches(test, [pattern]) for test in tests)
 
 
 def test_areas_and_the_test_for_races_exist():
@@ -101,5 +102,7 @@ def test_areas_and_the_test_for_races_exist():
 
 
 @pytest.fixture(scope="module")
-def test_files():
-    return [str(path.relative_to(ROOT)) for path in ROOT.glob("tests/**/test_*.py") if "unit" not in path.parts]
+def tests():
+    files = (path for path in ROOT.glob("tests/**/test_*.py") if not path.is_relative_to(ROOT / "tests/unit"))
+    names = re.compile(r"def (test_\w+)")
+    return [f"{path.relative_to(ROOT)}::{name}" for path in files for name in names.findall(path.read_text())]
