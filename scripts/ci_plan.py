@@ -25,6 +25,8 @@ CORE = {
     ],
 }
 """Files and tests in tests/ that each run has, except for slow tests. Each run also tests the chart's templates."""
+_EXHAUSTIVE = ["kubernetes/test_every_*"]
+"""Tests of the templates that are left to the rotation and to changes of the chart, as they take most of the time."""
 
 AREAS = {
     "charts/*": ["kubernetes/*"],
@@ -101,7 +103,9 @@ class Case:
             return "slow"
         if self.file.startswith("tests/unit/") or "smoke" in self.markers:
             return "make"
-        return "core" if self.is_of_templates or _matches(self.id, chain(*CORE.values())) else "usual"
+        if self.is_of_templates and not _matches(self.id, _EXHAUSTIVE):
+            return "core"
+        return "core" if _matches(self.id, chain(*CORE.values())) else "usual"
 
 
 @dataclass(frozen=True, order=True)

@@ -13,14 +13,14 @@ from support.compose_projects import quorumkit
 def test_upgrade_builds_an_image_with_the_chosen_versions(new_project):
     project = new_project("versions")
     project.init(2, "--engine", "geth")
-    write_fields(NetworkDirectory(project.path), {"engine.version": "1.17.10", "engine.cometbft": ["0.40.0"]})
+    write_fields(NetworkDirectory(project.path), {"engine.version": "1.17.11", "engine.cometbft": ["0.40.0"]})
 
     def versions():
         found = quorumkit("status", project.path, "--json").json["versions"]
         return [(each["client"], each["cometbft"]) for each in found.values()]
 
     project.up()
-    assert versions() == [("geth 1.17.10", "0.40.0")] * 2
+    assert versions() == [("geth 1.17.11", "0.40.0")] * 2
     quorumkit("upgrade", project.path, "--engine-version", "1.17.12", "--cometbft", "0.40.1")
     assert versions() == [("geth 1.17.12", "0.40.0")] * 2
     project.on_node("rules set", "--cometbft", "0.40.1", "--yes")
