@@ -23,6 +23,7 @@ from typing import Any, Literal, Self, TypeVar
 
 from quorumkit.errors import QuorumkitError, UsageError, WaitTimeoutError
 from quorumkit.ethereum.mnemonics import WELL_KNOWN, checked_mnemonic
+from quorumkit.model.advice import add_directory
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.owner import write_owner
@@ -118,7 +119,9 @@ class Node:
         Raises:
             NotRunningError: the node has never run.
         """
-        command = _in_thread(partial(self._network._open.logs, [self.name], follow=False, lines=lines))
+        command = _in_thread(
+            self._network.path, partial(self._network._open.logs, [self.name], follow=False, lines=lines)
+        )
         return subprocess.run(
             command.arguments,
             cwd=command.directory,
@@ -190,7 +193,7 @@ class Network:
         if self._ours:
             write_owner(self._directory.state, temporary=self.path if self._temporary else None)
         work = partial(start_nodes, self._open, silent, timeout=timeout, notify=warnings.warn)
-        started = _in_thread(work, stop=self._stop)
+        started = _in_thread(self.path, work, stop=self._stop)
         self._update(started.statuses)
         self._stopped.clear()
 
@@ -201,12 +204,12 @@ class Network:
         Raises:
             QuorumkitError: the change is not possible, for example because a party does not run.
         """
-        _require_approval(_run(add_party(self._open, _name_of(node), contracts, silent)))
+        _require_approval(_run(self.path, add_party(self._open, _name_of(node), contracts, silent)))
 
     def remove_party(self, node: Node | str, *contracts: str) -> None:
         """Removes a node from the parties of the private contracts at these addresses. The node keeps their present
         state. Raises like `add_party`."""
-        _require_approval(_run(remove_party(self._open, _name_of(node), contracts, silent)))
+        _require_approval(_run(self.path, remove_party(self._open, _name_of(node), contracts, silent)))
 
     def _restart_stopped(self) -> None:
         """Starts the nodes that this object stopped, if there are any."""
@@ -222,12 +225,12 @@ class Network:
         """Stops the network if it did not run before this process opened it, and removes a temporary directory. May be
         called twice."""
         if self._temporary and self.path.exists():
-            _run(destroy_network(self._open, silent))
+            _run(self.path, destroy_network(self._open, silent))
         elif self._ours and not self._temporary:
             self._stop()
 
     def _stop(self) -> None:
-        _run(self._open.platform.stop(None, silent))
+        _run(self.path, self._open.platform.stop(None, silent))
 
     def _change(self, change: Literal["stop", "start"], name: str) -> None:
         async def work() -> None:
@@ -235,11 +238,11 @@ class Network:
             if change == "start" and not await self._wait_until_following(name):
                 raise WaitTimeoutError(
                     f"{name}: not in sync with the others after {SYNC_TIMEOUT:g} s",
-                    hint=f"see `quorumkit logs {name}{self._directory.as_option}`",
+                    hint=f"see `quorumkit logs {name}`",
                 )
 
         self._stopped.add(name)
-        _run(work())
+        _run(self.path, work())
         if change == "start":
             self._stopped.discard(name)
 
@@ -260,7 +263,7 @@ class Network:
         return await self._open.until(follows, timeout=SYNC_TIMEOUT)
 
     def _look(self) -> None:
-        self._update(_run(self._open.status()))
+        self._update(_run(self.path, self._open.status()))
 
     def _update(self, statuses: Sequence[NodeStatus]) -> None:
         self._statuses = {status.name: status for status in statuses}
@@ -337,11 +340,11 @@ def start_network(
     spec = requested_spec(directory, fields)
     if temporary:
         # Building the client may take minutes, and a directory would stay if this process were killed meanwhile.
-        _in_thread(partial(open_nodes(directory, spec).platform.install, silent))
+        _in_thread(directory.path, partial(open_nodes(directory, spec).platform.install, silent))
     with _temporary(directory.path) if temporary else nullcontext():
         spec = add_developer_accounts(directory, spec, AccountOptions(accounts, None, _checked(mnemonic)))
         opened = open_nodes(directory, spec)
-        network = Network(opened, ours=not _run(opened.is_running()), temporary=temporary)
+        network = Network(opened, ours=not _run(opened.directory.path, opened.is_running()), temporary=temporary)
         try:
             network.start(timeout=timeout)
         except BaseException:
@@ -356,8 +359,9 @@ def open_network(path: str | os.PathLike[str]) -> Network:
     Raises:
         NotANetworkError: there is no network.
     """
-    opened = _in_thread(partial(load_network, NetworkDirectory(Path(path).expanduser())))
-    network = Network(opened, ours=not _run(opened.is_running()), temporary=False)
+    directory = NetworkDirectory(Path(path).expanduser())
+    opened = _in_thread(directory.path, partial(load_network, directory))
+    network = Network(opened, ours=not _run(opened.directory.path, opened.is_running()), temporary=False)
     network._look()
     return network
 
@@ -389,7 +393,7 @@ def _require_approval(changes: Sequence[PartyChange]) -> None:
         if change.missing:
             raise QuorumkitError(
                 f"the change of parties lacks the approval of {', '.join(map(str, change.missing))}",
-                hint=f"their operators run: {change.approval}",
+                hint=f"their operators run `{change.approval.removeprefix('quorumkit ')}`",
             )
 
 
@@ -404,18 +408,21 @@ def _checked(mnemonic: str | None) -> str | None:
         raise UsageError(f"mnemonic: {error}") from None
 
 
-def _run(work: Coroutine[Any, Any, _T]) -> _T:
-    return _in_thread(partial(asyncio.run, work))
+def _run(path: Path, work: Coroutine[Any, Any, _T]) -> _T:
+    return _in_thread(path, partial(asyncio.run, work))
 
 
-def _in_thread(work: Callable[[], _T], *, stop: Callable[[], None] | None = None) -> _T:
-    """Returns what the work returns. `stop` makes it fail, and is called if the caller is interrupted, as by Ctrl-C."""
+def _in_thread(path: Path, work: Callable[[], _T], *, stop: Callable[[], None] | None = None) -> _T:
+    """Returns what the work returns. `stop` makes it fail, and is called if the caller is interrupted, as by Ctrl-C.
+    The commands in an error get the network's directory `path`."""
     future: Future[_T] = Future()
 
     def run() -> None:
         try:
             future.set_result(work())
         except BaseException as error:
+            if isinstance(error, QuorumkitError):
+                add_directory(error, path)
             future.set_exception(error)
 
     thread = threading.Thread(target=run, name="quorumkit", daemon=True)

@@ -66,6 +66,6 @@ def test_network_without_its_keys_does_not_start_over(unlabelled_network: Projec
     docker("volume", "rm", *volumes(unlabelled_network))
     stderr = unlabelled_network.up(code=1).err
     assert f"{unlabelled_network.path}: the nodes' volumes are gone" in stderr
-    assert f"quorumkit destroy {unlabelled_network.path}" in stderr
+    assert f"quorumkit destroy -d {unlabelled_network.path}" in stderr
     assert volumes(unlabelled_network) == set()
     assert unlabelled_network.containers() == []

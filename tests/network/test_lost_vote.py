@@ -23,7 +23,7 @@ def test_validator_that_has_lost_a_needed_vote_names_the_way_on(bft, new_network
         (network.node(number) / "cometbft/data/cs.wal/wal").unlink()
 
     halted = quorumkit("up", network.path)
-    assert halted.code and "has given and lost. Run `quorumkit validators resume`" in halted.err
+    assert halted.code and "has given and lost. Run `quorumkit validators resume -d " in halted.err
     network.on_node("validators resume")
     network.up()
     network.assert_invariants()

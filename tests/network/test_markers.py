@@ -189,7 +189,7 @@ def test_prices_and_markers_with_a_gas_price_and_permissions(bft, tmp_path):
         network.on_node("faucet", observer.account, "0.01", "ether")  # too little to share
         eventually(lambda: observer("eth_getBalance", observer.account, "latest") != "0x0", "the ether on node2")
         assert marker_sender(observer, send(private, key)) == observer.account
-        eventually(lambda: f"quorumkit faucet {account} 1 ether`" in remedies(), "the warning about ether")
+        eventually(lambda: f"quorumkit faucet {account} 1 ether" in remedies(), "the warning about ether")
         network.on_node("faucet", observer.account, "100", "ether")
         network.on_node("permissions enable")
         network.on_node("permissions grant", key.account, "--role", "deploy")

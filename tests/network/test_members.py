@@ -62,7 +62,7 @@ def test_interrupted_vote_for_an_observer_succeeds_on_retry(network: RunningNetw
         "data": validator_contract.vote_call(account, bytes(31) + b"\1"),
         "gas": hex(5_500_000),
     }
-    with pytest.raises(RpcError, match=r"validator contract.*quorumkit validators add"):
+    with pytest.raises(RpcError, match=r"validator contract.*`validators add`"):
         network.ask(1, "eth_sendTransaction", own)
 
     voting = begin("validators", "add", "node5", "--dir", network.path)

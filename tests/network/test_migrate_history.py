@@ -193,7 +193,7 @@ def test_members_private_history_is_guarded_sealed_backed_up_and_repaired(tmp_pa
     with stored[PRIVATE].open("r+b") as file:
         file.seek(500)
         file.write(bytes(8))
-    assert run("check", new.path, "--timeout", "1", code=1).out.count("run `quorumkit history add FILE`") >= 1
+    assert run("check", new.path, "--timeout", "1", code=1).out.count("run `quorumkit history add FILE -d ") >= 1
     with pytest.raises(RpcError, match="is damaged"):
         node("eth_getLogs", query)
     send(new, 1, to=old["public"], data="0x03")

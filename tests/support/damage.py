@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shlex
 import shutil
 import sqlite3
 import subprocess
@@ -29,6 +30,7 @@ from support.commands import COMMAND
 from support.members import own_status, send
 from support.networks import RunningNetwork, eventually, processes_of, quorumkit
 
+NETWORK_VARIABLES = ("QUORUMKIT_NETWORK", "QUORUMKIT_NODE_DIR")
 NODE = "nodes/node2"
 HISTORY = "0x0000F90827F1C53a10cb7A02335B175320002935"  # each block changes one of its slots (EIP-2935)
 
@@ -189,8 +191,8 @@ class Bench:
 
     def cure(self, complaint, row):
         """Does what the complaint says, and returns that."""
-        if repair := re.search(r"`quorumkit (node repair [^`]+)`", complaint):
-            remedy = repair[1]
+        if repair := re.search(r"`(quorumkit (node repair [^`]+) -d [^`]+)`", complaint):
+            remedy = repair[2]
         else:
             known = ("validators resume", "remove it", "backup", "quorumkit up")
             remedy = next((words for words in known if words in complaint), None)
@@ -198,7 +200,7 @@ class Bench:
         replaces_folder = repair and "payloads" not in remedy
         case = remedy if remedy == "backup" else (remedy, Path(row.kind).parent, row.state) if replaces_folder else row
         if case not in self.followed:
-            left = self.resumed(self.follow(remedy, row) or self.complaint())
+            left = self.resumed((paste_and_run(repair[1]) if repair else self.follow(remedy, row)) or self.complaint())
             assert not left, f"{complaint} => after `{remedy}`: {left}"
             self.assert_works(has_all_payloads="payloads" not in remedy)
             self.followed.add(case)
@@ -302,6 +304,14 @@ def kill(directory):
 
     while found := processes_of(directory):
         eventually(lambda: all([*map(has_ended, found)]), "the processes have ended")
+
+
+def paste_and_run(command):
+    """Runs a printed command in another directory, and without the variables that name a network."""
+    environment = {name: value for name, value in os.environ.items() if name not in NETWORK_VARIABLES}
+    words = [*COMMAND, *shlex.split(command)[1:]]
+    done = subprocess.run(words, cwd="/", env=environment, capture_output=True, text=True, check=False)
+    return done.stderr if done.returncode else ""
 
 
 def content_of(path):

@@ -168,10 +168,7 @@ def test_change_that_another_operator_must_approve_is_an_error(tmp_path: Path, m
     contract = bank.deploy("node1", bank.add_member("node5"))
     with pytest.raises(QuorumkitError, match="lacks the approval of node5") as incomplete:
         open_network(tmp_path).add_party("node2", contract)
-    assert (
-        incomplete.value.hint
-        == f"their operators run: quorumkit votes approve parties-{next(iter(bank.changes))[2:14]}"
-    )
+    assert incomplete.value.hint == f"their operators run `votes approve parties-{next(iter(bank.changes))[2:14]}`"
 
 
 def test_invalid_arguments_are_reported(platform: FakePlatform) -> None:

@@ -77,7 +77,7 @@ func readFirstLine(source io.Reader) (isPrivate bool, _ error) {
 	case strings.HasPrefix(text, formatName):
 		return false, errors.New("the history has a newer format: upgrade Quorumkit")
 	}
-	return false, errors.New("not a file of `quorumkit export history`")
+	return false, errors.New("not a file of `export history`")
 }
 
 func firstLine(isPrivate bool) string {

@@ -88,7 +88,7 @@ func (s *Store) open(p *part, path string) (*file, error) {
 	if err == nil && f.isPrivate != p.isPrivate {
 		err = errors.New("the public and the private file are mixed up")
 	} else if err == nil && f.next() <= s.last {
-		err = fmt.Errorf("it lacks the blocks %d to %d, which `quorumkit export history` adds to an export", f.next(), s.last)
+		err = fmt.Errorf("it lacks the blocks %d to %d, which `export history` adds to an export", f.next(), s.last)
 	}
 	if err != nil {
 		source.Close()
@@ -259,7 +259,7 @@ func checkOwner(f *file, offer Offer, replaces bool) error {
 		err = errors.New("the node has another private history")
 	}
 	if err != nil {
-		return fmt.Errorf("%w; if the file is this node's own, give it to `quorumkit history add --trust`", err)
+		return fmt.Errorf("%w; if the file is this node's own, give it to `quorumkit history add FILE --trust`", err)
 	}
 	return nil
 }

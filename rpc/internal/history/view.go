@@ -47,7 +47,7 @@ func (p *Past) pruned(lacking string) error {
 	return &jsonrpc.Error{
 		Code: codePruned,
 		Message: fmt.Sprintf("pruned history unavailable: this node has %s from block %d on, where this chain continues another one; "+
-			"`quorumkit history add` gives it the earlier ones", lacking, p.last+1),
+			"`quorumkit history add FILE` gives it the earlier ones", lacking, p.last+1),
 		Data: map[string]any{"firstBlock": hexutil.Uint64(p.last + 1)},
 	}
 }

@@ -101,7 +101,7 @@ func (o *Outbox) whyNoBlockTakes(ctx context.Context, tx *types.Transaction, fro
 	}
 	if limit := o.maxGasOfBlock(); len(simulated) > 0 && uint64(simulated[0].GasUsed) > limit {
 		return fmt.Sprintf("the transaction uses %d gas, and with free gas a block has room for %d, half of its gas limit: use less, "+
-			"or raise the limit with \"quorumkit rules set --gas-limit\"", simulated[0].GasUsed, limit)
+			"or raise the limit with \"quorumkit rules set --gas-limit GAS\"", simulated[0].GasUsed, limit)
 	}
 	return ""
 }

@@ -266,7 +266,7 @@ func (r *Reader) GroupWithChainID(ctx context.Context, chainID, block uint64) (*
 		}
 	}
 	return nil, fmt.Errorf("this node is no party of a private group with chain id %d, or no longer: `quorumkit private list` "+
-		"shows its groups, and `quorumkit connect --private-for` starts a new one", chainID)
+		"shows its groups, and `quorumkit connect --private-for NAME` starts a new one", chainID)
 }
 
 // GroupNonce returns the nonce of an account's next signed transaction for these parties, after a block.

@@ -151,7 +151,7 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 	}
 	if overlaps(d.Parties, d.identity.Former) {
 		return fmt.Errorf("a former key of this node is among the parties, and can only read: name the present key, %s, and "+
-			"give it the old key's contracts with `quorumkit private replace-party`", d.identity.Keys[0])
+			"give it the old key's contracts with `quorumkit private replace-party NAME --all`", d.identity.Keys[0])
 	}
 	d.recipients = without(d.Parties, d.sender)
 	if d.Mandatory = union(d.Mandatory); !isSubset(d.Mandatory, d.Parties) {
@@ -362,10 +362,10 @@ func (s *Sender) partiesOfCall(ctx context.Context, d *draft, from string, to []
 		return "", nil, err
 	}
 	if departed := d.identity.Departed(without(parties, sender)); len(departed) > 0 {
-		advice := "remove or replace each party that is no longer a member, with `quorumkit private remove-party`"
+		advice := "remove or replace each party that is no longer a member, with `quorumkit private remove-party NAME --all`"
 		if slices.ContainsFunc(departed, d.identity.IsReplaced) {
 			advice = "a party has a new key, which the others must approve: see `quorumkit votes`, or propose that with " +
-				"`quorumkit private replace-party`"
+				"`quorumkit private replace-party NAME --all`"
 		}
 		return "", nil, fmt.Errorf("%v is private to %s: %s", *d.To, tm.JoinWithAnd(parties), advice)
 	}

@@ -111,7 +111,7 @@ def back_up(
     if isinstance(directory, NodeDirectory) and not (directory.path / "genesis.json").exists():
         raise UsageError(
             f"{directory.path}: this node cannot start without the files of its network's directory",
-            hint=f"back it up there: quorumkit backup DIR --node {names[0]}",
+            hint=f"back it up there: quorumkit backup -d DIR --node {names[0]} --output FILE",
         )
     with locked(directory), contextlib.ExitStack() as open_files:
         trees = {name: open_files.enter_context(network.files(name)) for name in names}
@@ -281,7 +281,7 @@ def _write(
         if fault := outline.fault():
             raise CorruptFileError(
                 f"a node could not start from this backup: {fault}",
-                hint=f"repair the node, or back up the others with --node; see quorumkit status{directory.as_argument}",
+                hint="repair the node, or back up the others with --node; see quorumkit status",
             )
         writer.finish()
     return writer.size

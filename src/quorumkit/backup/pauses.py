@@ -83,7 +83,7 @@ class NodePauses:
             raise NodeError(
                 f"{name} did not get back in sync after it was stopped: it is {status.state}"
                 + (f" ({status.error})" if status.error else ""),
-                hint=f"see `quorumkit logs {name}{self._network.directory.as_option}`",
+                hint=f"see `quorumkit logs {name}`",
             )
 
     async def _comes_back(self, name: str) -> bool:

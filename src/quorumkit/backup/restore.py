@@ -285,7 +285,7 @@ def _check_restorable_alone(spec: NetworkSpec, name: str) -> None:
     if problem := engine_of(spec).backup_rules(spec.consensus.kind).single_restore_problem:
         raise UsageError(
             f"{name} cannot be restored alone: {problem}",
-            hint="restore the whole network to a new directory; or replace the node: quorumkit node replace",
+            hint="restore the whole network to a new directory; or replace the node: quorumkit node replace NODE",
         )
 
 
@@ -305,7 +305,7 @@ def _check_lost(directory: NetworkDirectory, spec: NetworkSpec, names: Sequence[
     if still := [name for name in names if name in runs]:
         raise UsageError(
             f"{still[0]} is still running, although its directory is gone",
-            hint=f"quorumkit node stop {still[0]}{directory.as_option}",
+            hint=f"quorumkit node stop {still[0]}",
         )
     validators = [node_name(ordinal) for ordinal in spec.nodes.ordinals if ordinal <= spec.nodes.validators]
     left = [name for name in validators if directory.node(name).exists()]

@@ -64,5 +64,5 @@ def _notes_on(directory: NetworkDirectory, name: str) -> Iterator[str]:
     if (to := field_of(settings, "backup.to")) and (node / RESTORED_COPY).exists():
         yield (
             f"its scheduled backups stay apart from the original's in {to}; unless this is a drill, run "
-            f"`quorumkit backup take-over{directory.as_argument}` after its start"
+            f"`quorumkit backup take-over` after its start"
         )

@@ -204,7 +204,7 @@ def connect(
     else:
         click.echo(snippet(tool, way.connection), nl=False)
     if not way.node.started:
-        warn(f"{way.node.name} is {way.node.state}; start the network: quorumkit up{directory.as_argument}")
+        warn(f"{way.node.name} is {way.node.state}; start the network: quorumkit up")
     elif way.tunnel:
         warn(f"the URL works while this command runs: {shlex.join(way.tunnel.command)}")
     if way.connection.url.endswith(NO_API_KEY):
@@ -216,7 +216,7 @@ def connect(
     if tool and not way.connection.private_keys and NO_KEY in snippet(tool, way.connection):
         warn(
             f"{way.connection.name} has no developer accounts: replace {NO_KEY} by the key of an account of yours; "
-            f"send it ether with quorumkit faucet ADDRESS '10 ether'{directory.as_option}"
+            f"send it ether with quorumkit faucet ADDRESS '10 ether'"
         )
 
 

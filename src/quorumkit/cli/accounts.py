@@ -74,7 +74,7 @@ def accounts(context: click.Context, directory: NetworkDirectory, show_keys: boo
     if not known:
         print_line(f"their keys are not known here: {directory.mnemonic}, from which they are derived, is missing")
     elif not show_keys:
-        print_line(f"private keys: quorumkit accounts --show-keys{directory.as_option}")
+        print_line("private keys: quorumkit accounts --show-keys")
 
 
 def _balances(directory: NetworkDirectory, addresses: Sequence[str]) -> tuple[Mapping[str, int], str | None]:
@@ -107,7 +107,7 @@ def _as_json(
 
 def _explain_missing_accounts(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     print_line(f"{spec.name} has no developer accounts; create a new network with --accounts 10 to have some")
-    print_line(f"send ether to an account of yours: quorumkit faucet ADDRESS '10 ether'{directory.as_option}")
+    print_line("send ether to an account of yours: quorumkit faucet ADDRESS '10 ether'")
 
 
 @accounts.command()
@@ -142,7 +142,7 @@ def export(directory: NetworkDirectory, folder: Path, form: str, password_file: 
     if not known:
         raise UsageError(
             f"{directory.path}: no keys of developer accounts are stored here",
-            hint=f"see quorumkit accounts{directory.as_option}",
+            hint="see quorumkit accounts",
         )
     password = _password(password_file)
     with ProgressLine(quiet=as_json) as progress:

@@ -430,9 +430,9 @@ def _show_restored(
     if backed_up.node_directory and read_launch(directory.path) is None:
         files = directory.path / COPIES
         kept = f"; its spec and join secret are in {files}" if files.is_dir() else ""
-        print_line(f"copy it to the node's volume, or start it with its `quorumkit node run` command{kept}")
+        print_line(f"copy it to the node's volume, or start it with its `node run` command{kept}")
         return
-    print_line(f"start {'them' if several else 'it'}: quorumkit up{directory.as_argument}")
+    print_line(f"start {'them' if several else 'it'}: quorumkit up")
 
 
 def _restore_volume(

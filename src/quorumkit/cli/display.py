@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from quorumkit.cli.output import is_terminal, print_done, print_json, print_line, print_table, warn
+from quorumkit.model.advice import quoted
 from quorumkit.model.consensus import address_to_vote_for, consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.health import DECISION_WAITS, NOT_READY, PEERS_MISSING, label_of, problems_in
@@ -160,7 +161,7 @@ def show_accounts(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     if accounts := spec.genesis.accounts:
         count = len(accounts.addresses)
         which = f"{count} accounts with {format_ether(accounts.balance)} each" if count > 1 else "an account with ether"
-        print_line(f"{which}: quorumkit accounts --show-keys{directory.as_option}")
+        print_line(f"{which}: quorumkit accounts --show-keys")
         if spec.runtime == "kubernetes" and has_well_known_keys(spec):
             warn(
                 "the keys of these accounts are public: anybody who can reach the cluster's JSON-RPC can spend their "
@@ -277,9 +278,9 @@ def show_other_chains(others: OtherChains) -> None:
 
 def show_next_step(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     """Prints how to start a new network. Without Quorumkit, Compose needs the node image first."""
-    print_line(f"start it: quorumkit up {directory.path}")
+    print_line("start it: quorumkit up")
     if spec.runtime == "compose":
-        image = "" if spec.compose.image else f"quorumkit image build --dir {directory.path}, then "
+        image = "" if spec.compose.image else f"quorumkit image build --dir {quoted(directory.path)}, then "
         print_line(f"or with Compose alone: {image}docker compose up -d in {directory.path}")
 
 

@@ -24,6 +24,7 @@ from quorumkit.cli.options import (
     json_option,
 )
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line
+from quorumkit.cli.reader import reader
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import fault_words
@@ -294,7 +295,7 @@ def _inject(fault: Fault, names: tuple[str, ...], *, directory: NetworkDirectory
     if as_json:
         print_json({"network": network.spec.name, "nodes": chosen, "fault": fault.kind, "seconds": fault.seconds})
         return
-    lasting = f", until `quorumkit fault heal{directory.as_option}`"
+    lasting = ", until `quorumkit fault heal`"
     if fault.kind == "kill" and fault.seconds is None:
         lasting = " and restarted"
     if fault.seconds is not None:
@@ -361,7 +362,7 @@ def rehearse(
     network = load_network(directory)
     network.require_all("rehearse", "it makes them fail in turn and compares their chains")
     chosen = secrets.randbelow(_SEEDS) if seed is None else seed
-    again = f"quorumkit rehearse{directory.as_argument} --seed {chosen}"
+    again = reader().with_directory(f"quorumkit rehearse --seed {chosen}")
     if not as_json:
         print_line(f"{network.spec.name}: {rounds} rounds; to repeat them: {again} --rounds {rounds}")
     with ProgressLine(quiet=as_json) as progress:

@@ -12,6 +12,7 @@ from quorumkit.cli.display import show_member, show_started, statuses_json
 from quorumkit.cli.options import Seconds, WholeRange, json_option, nodes_argument, nodes_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
+from quorumkit.cli.reader import reader
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.health import PORT_CLOSED
 
@@ -85,7 +86,7 @@ def invitations(nodes: OpenNetwork, as_json: bool) -> None:
         columns = ("id", "name", "state", "expires")
         print_table([*map(str.upper, columns)], [[each[column] for column in columns] for each in found])
     else:
-        print_line(f"no invitations; to issue one: quorumkit members invite NAME{nodes.option}")
+        print_line("no invitations; to issue one: quorumkit members invite NAME")
 
 
 @click.command()
@@ -111,7 +112,7 @@ def revoke(nodes: OpenNetwork, which: str, as_json: bool) -> None:
     for name in {each["name"] for each in revoked if each["state"] == "used"}:
         warn(
             f"{name} has used its invitation already, and stays a member; the validators can shut it out: "
-            f"quorumkit members expel {name}{nodes.option}"
+            f"quorumkit members expel {name}"
         )
 
 
@@ -193,6 +194,7 @@ def join(
     from quorumkit.operations.lifecycle.join import OwnSettings, join_network
 
     invitation, directory = read_invitation(invitation_file), NetworkDirectory(path.expanduser())
+    reader().directory = directory
     if not invitation.returns and not fields["member__host"]:
         raise click.MissingParameter(param_hint="'--host'", param_type="option")
     keys = pop_own_keys(fields)
@@ -206,14 +208,15 @@ def join(
         print_json(statuses_json(network, [status]) | {"member": name, "awaits_approval": joined.awaits_approval})
     elif joined.awaits_approval:
         print_line(
-            f"{name}: the new node waits until more than half of the validators run: quorumkit node replace {name}"
+            f"{name}: the new node waits until more than half of the validators run: quorumkit node replace {name}",
+            for_others=True,
         )
     else:
         print_done(f"{network.name}: joined as {name} ({status.name}), in sync at block {status.block}")
         show_started([status])
         show_member(directory, network)
         if status.role != "validator":
-            print_line(f"to make it a validator, the validators run: quorumkit validators add {name}")
+            print_line(f"to make it a validator, the validators run: quorumkit validators add {name}", for_others=True)
     if joined.awaits_approval:
         raise click.exceptions.Exit(3)
     if any(problem.code == PORT_CLOSED for problem in status.problems or ()):

@@ -20,6 +20,7 @@ import click
 
 from quorumkit import __version__
 from quorumkit.cli.output import print_error
+from quorumkit.cli.reader import reader
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.util.text import trim_variables
 
@@ -167,8 +168,13 @@ class _Commands(click.Group):
             return super().make_context(*arguments, **more)
 
     def invoke(self, ctx: click.Context) -> Any:
-        with _translate_broken_pipe():
-            return super().invoke(ctx)
+        as_json = _wants_json(ctx.args)
+        try:
+            with _translate_broken_pipe():
+                return super().invoke(ctx)
+        except QuorumkitError as error:
+            reader().prepare(error, with_names=not as_json)  # programs know members by their nodes
+            raise
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(_COMMANDS)
@@ -243,9 +249,13 @@ def run(arguments: list[str]) -> int:
         return 128 + signal.SIGPIPE
 
 
+def _wants_json(arguments: list[str]) -> bool:
+    """Arguments after -- belong to another program."""
+    return "--json" in arguments[: arguments.index("--") if "--" in arguments else None]
+
+
 def _run(arguments: list[str]) -> int:
-    # Arguments after -- belong to another program.
-    as_json = "--json" in arguments[: arguments.index("--") if "--" in arguments else None]
+    as_json = _wants_json(arguments)
     try:
         code = cli.main(arguments, prog_name="quorumkit", standalone_mode=False)
     except QuorumkitError as error:

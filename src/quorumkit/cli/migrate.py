@@ -11,6 +11,7 @@ import click
 
 from quorumkit.cli.options import Seconds, WholeRange, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
+from quorumkit.cli.reader import reader
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import NodeDirectory, directory_at
@@ -137,7 +138,7 @@ def migrate(
     if old.is_dir():
         refuse_unused("with a network directory as OLD, whose history moves by itself", "history")
     else:
-        refuse_unused("with an export as OLD: see `quorumkit export history`", "prepare", "no_history")
+        refuse_unused("with an export as OLD: see `export history`", "prepare", "no_history")
     if prepare:
         _prepare(old, new, node, as_json=as_json)
         return
@@ -154,7 +155,7 @@ def migrate(
                 raise UsageError(
                     "--height, --node, --first-block and --drop-later: only with a network directory as OLD"
                 )
-            directory = directory_at(new)
+            directory = reader().directory = directory_at(new)
             if timeout is None:  # scripts that name a node's directory run the members in turn, and repeat
                 timeout = 0.0 if isinstance(directory, NodeDirectory) else _TIMEOUT
             files = {address: Path(name) for address, name in versions.items()}
@@ -181,7 +182,7 @@ def _old_network(path: Path) -> OpenNetwork:
         raise UsageError(
             f"{path} is no network directory of Quorumkit",
             hint="to move any other GoQuorum network, each member exports its node with "
-            "`quorumkit export state --rpc`: see docs/how-to/leave-goquorum.md",
+            "`export state --rpc`: see docs/how-to/leave-goquorum.md",
         )
     network = load_network(directory_at(path))
     network.require_all("migrate DIR", "it moves every member's keys; a member migrates its own export")

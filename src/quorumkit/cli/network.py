@@ -39,6 +39,7 @@ from quorumkit.cli.options import (
     spec_options,
 )
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
+from quorumkit.cli.reader import reader
 from quorumkit.cli.votes import waiting_decisions, watch_with_decisions
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -197,6 +198,7 @@ def destroy(path: Path | None, named: Path | None, as_json: bool, yes: bool, lin
     from quorumkit.platforms.nodes import open_nodes
 
     directory = NetworkDirectory(_named_directory(path, named))
+    reader().directory = directory
     what = load_for_stop(directory)
     if what.problem and not as_json:
         warn(what.problem)
@@ -225,7 +227,7 @@ def destroy(path: Path | None, named: Path | None, as_json: bool, yes: bool, lin
 
 def _named_directory(path: Path | None, named: Path | None) -> Path:
     if (path is None) == (named is None):
-        raise UsageError("which network?", hint="name it once: quorumkit destroy mynet")
+        raise UsageError("which network?", hint="name it once: quorumkit destroy -d DIR")
     chosen = path or named
     assert chosen is not None
     return chosen
@@ -393,14 +395,14 @@ def up(
     else:
         print_done(f"{summary(spec, started.statuses)}: running")
         if needed:
-            print_line(f"restarted: {', '.join(needed.nodes)}" if restart else _advice(needed, directory))
+            print_line(f"restarted: {', '.join(needed.nodes)}" if restart else f"{needed}: quorumkit up --restart")
         for line in [*started.changed, *describe_moves(started.moved)]:
             print_line(line)
         show_started(started.statuses)
         show_beside(spec)
         show_member(directory, spec)
         show_accounts(directory, spec)
-        print_line(f"connect your tools: quorumkit connect{directory.as_argument}")
+        print_line("connect your tools: quorumkit connect")
         if verification:
             show_verification(verification)
     if verification and not verification.ok:
@@ -413,10 +415,6 @@ def _confirm_restart(needed: NeededRestart, *, as_json: bool) -> bool:
         return False
     how = "all at once, so blocks pause" if needed.at_once else "one at a time"
     return click.confirm(f"{needed}. Restart now ({how})?", default=False, err=True)
-
-
-def _advice(needed: NeededRestart, directory: NetworkDirectory) -> str:
-    return f"{needed}: quorumkit up --restart{directory.as_argument}"
 
 
 # `quorumkit upgrade`.

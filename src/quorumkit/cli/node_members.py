@@ -75,7 +75,7 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
     handover = asyncio.run(describe_handover(network, name, replaced=True))
 
     def announce() -> None:
-        affected.announce("replace", directory.as_option, notify)
+        affected.announce("replace", notify)
         if handover:
             notify(handover)
 
@@ -102,7 +102,7 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
             when = "the others have voted" if collected.waiting else f"{label(name)} is in sync"
             print_line(
                 f"the old keys still have a seat, roles or private contracts: once {when}, run this command again, or "
-                f"take the next step that `quorumkit votes{network.option}` offers"
+                f"take the next step that `quorumkit votes` offers"
             )
     end_hand_over(
         collected.waiting, collected.roles_left, collected.parties, as_json=as_json, complete=collected.is_finished
@@ -185,9 +185,7 @@ def add(directory: NetworkDirectory, count: int, dry_run: bool, as_json: bool) -
     from quorumkit.operations.membership.peer_access import allow_again
     from quorumkit.platforms.nodes import open_nodes
 
-    open_nodes(directory).require_all(
-        "node add", "it creates the new nodes' keys; members use `quorumkit members invite`"
-    )
+    open_nodes(directory).require_all("node add", "it creates the new nodes' keys; members use `members invite`")
     names = add_observers(directory, count, dry_run=True)
     asyncio.run(check_new_names(directory, names))
     if dry_run:
@@ -218,7 +216,7 @@ def _offer_role(network: OpenNetwork, names: list[str]) -> None:
     what = "send private transactions or approve parties" if network.spec.transaction_manager else "send transactions"
     warn(f"account permissions are on: without a role, {', '.join(names)} cannot {what}")
     if not (asks() and click.confirm("Grant the role deploy?", default=True, err=True)):
-        print_line(f"to allow that: quorumkit permissions grant {' '.join(names)} --role deploy{network.option}")
+        print_line(f"to allow that: quorumkit permissions grant {' '.join(names)} --role deploy")
         return
     accounts = [network.member(name).identity.account.lower() for name in names]
     with ProgressLine() as progress:
@@ -250,7 +248,7 @@ def remove(name: str, directory: NetworkDirectory, force: bool, dry_run: bool, a
     from quorumkit.operations.privacy.private_members import ignore
     from quorumkit.platforms.nodes import open_nodes
 
-    why = "it stops the node; members decide with `quorumkit members expel`"
+    why = "it stops the node; members decide with `members expel`"
     open_nodes(directory).require_all("node remove", why)
     with ProgressLine(quiet=as_json) as progress:
         left = asyncio.run(
@@ -309,7 +307,7 @@ def vote(action: str, address: str, keys: tuple[str, ...], nodes: OpenNetwork, a
     try:
         candidate = account_address(address.lower()).lower()
     except ValueError:
-        hint = "0x and 40 digits: see `quorumkit node status --json` there"
+        hint = "0x and 40 digits: see `node status --json` there"
         raise UsageError(f"{address}: not an address", hint=hint) from None
     admits, named_keys = {"add": True, "remove": False, "withdraw": None}[action], dict(map(_key, keys))
     name = nodes.plan.nodes[0].name

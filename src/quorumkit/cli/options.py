@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from quorumkit.cli.member_names import namer, use_names_of
 from quorumkit.cli.output import ProgressLine, is_terminal, warn
 from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
-from quorumkit.errors import QuorumkitError, SpecError, UsageError
+from quorumkit.cli.reader import reader
+from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.model.engine import all_engine_profiles, consensus_kinds, engine_profile, kinds
 from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory, directory_at
@@ -157,13 +157,8 @@ def directory_option(command: Callable[..., Any], *, argument: bool = False) -> 
         if first and named and first.path.absolute() != named.path.absolute():
             raise UsageError(f"two network directories: {first.path} and {named.path}", hint="name one")
         directory = _with_private_secrets(_chosen(first or named, node_directory))
-        use_names_of(directory)
-        try:
-            return command(directory=directory, **others)
-        except QuorumkitError as error:
-            if not others.get("as_json"):
-                error.message = namer()(error.message)
-            raise
+        reader().directory = directory
+        return command(directory=directory, **others)
 
     about = "The same as DIR." if argument else "The directory of a network, of a member, or of a node."
     with_options = click.option(

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self, TextIO
 
 import click
 
-from quorumkit.cli.member_names import namer
+from quorumkit.cli.reader import reader
 from quorumkit.errors import QuorumkitError, hide_secrets
 
 if TYPE_CHECKING:
@@ -26,16 +26,28 @@ if TYPE_CHECKING:
 
 _PLAIN_PROGRESS_INTERVAL = 2.0  # seconds between two plain lines of the same stage
 
+_MESSAGES = {"advice", "changed", "effects", "error", "notes", "remedy", "roles_left", "text", "warning", "warnings"}
+"""Keys in JSON whose values are messages. Other values are data, and stay as they are."""
+
 
 def print_json(value: Any, *, one_line: bool = False, as_it_is: bool = False) -> None:
     """Prints a result as JSON. Hides secrets in URLs, except with `as_it_is`, for the output of other programs."""
-    text = json.dumps(value, indent=None if one_line else 2)
+    text = json.dumps(value if as_it_is else _with_directory(value), indent=None if one_line else 2)
     click.echo(text if as_it_is else hide_secrets(text))
 
 
-def print_line(text: str) -> None:
-    """Prints a line on standard output, without secrets in URLs."""
-    click.echo(hide_secrets(text))
+def _with_directory(value: Any, key: str = "") -> Any:
+    if isinstance(value, dict):
+        return {name: _with_directory(each, name) for name, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [_with_directory(each, key) for each in value]
+    return reader().with_directory(value) if isinstance(value, str) and key in _MESSAGES else value
+
+
+def print_line(text: str, *, for_others: bool = False) -> None:
+    """Prints a line on standard output, without secrets in URLs. A line `for_others` has a command for other members'
+    operators, whose directories are not known here."""
+    click.echo(hide_secrets(reader().with_names(text) if for_others else reader()(text)))
 
 
 def print_done(text: str) -> None:
@@ -47,7 +59,7 @@ def print_table(columns: list[str], rows: list[list[str]]) -> None:
     """Prints an aligned table. Cells are never cut, so that they can be copied. On a narrow terminal, URLs go on their
     own lines below the row; if the rows are still too wide, every cell does."""
     room = shutil.get_terminal_size().columns if is_terminal(sys.stdout) else None
-    shown = table_lines(columns, [[hide_secrets(cell) for cell in row] for row in rows], room)
+    shown = table_lines(columns, [[hide_secrets(reader().with_directory(cell)) for cell in row] for row in rows], room)
     for number, line in enumerate(shown):
         click.echo(click.style(line, bold=True) if number == 0 and _colourful(sys.stdout) else line)
 
@@ -81,7 +93,7 @@ def _aligned(rows: list[list[str]]) -> list[str]:
 def warn(text: str) -> None:
     """Prints a warning on standard error: a problem that does not stop the command."""
     label = click.style("warning: ", fg="yellow", bold=True) if _colourful(sys.stderr) else "warning: "
-    click.echo(label + hide_secrets(namer()(text)), err=True)
+    click.echo(label + hide_secrets(reader()(text)), err=True)
 
 
 def print_error(error: QuorumkitError, *, as_json: bool) -> None:
@@ -111,7 +123,7 @@ class ProgressLine:
     """
 
     def __init__(self, *, quiet: bool = False) -> None:
-        self._quiet, self._with_names = quiet, namer()
+        self._quiet, self._reader = quiet, reader()
         self._live = is_terminal(sys.stderr) and os.environ.get("TERM") != "dumb"
         self._bar: Bar | None = None
         self._task: TaskID | None = None
@@ -121,7 +133,7 @@ class ProgressLine:
     def __call__(self, text: str, done: int | None = None, total: int | None = None) -> None:
         if self._quiet:
             return
-        text = hide_secrets(self._with_names(text))
+        text = hide_secrets(self._reader(text))
         if self._live:
             self._draw(text, done, total)
         else:

@@ -109,7 +109,7 @@ def enable(admins: tuple[str, ...], allowed: tuple[str, ...], nodes: OpenNetwork
         private = ", and no private ones through that node" if nodes.spec.transaction_manager else ""
         warn(
             f"no role, so no transactions from the node's own account{private}: {', '.join(without)}; an admin can run "
-            f"`quorumkit permissions grant {' '.join(without)} --role deploy`"
+            f"`permissions grant {' '.join(without)} --role deploy`"
         )
     _finish(nodes, outcome, f"account permissions are on; accounts with roles: {len(roles)}", as_json=as_json)
 

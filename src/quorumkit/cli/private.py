@@ -111,7 +111,7 @@ def _show(overview: Overview, *, is_first_page: bool) -> None:
 
     contracts = overview.contracts.values()
     rows = [[each.address, listed(each.parties), _state(each)] for each in contracts]
-    notes = [f"created by quorumkit {each.label}" if each.label else "" for each in contracts]
+    notes = [f"created by `{each.label}`" if each.label else "" for each in contracts]
     if any(notes):
         print_table(["CONTRACT", "PARTIES", "STATE", "NOTE"], [[*row, n] for row, n in zip(rows, notes, strict=True)])
     elif rows:
@@ -313,7 +313,7 @@ def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False, has_w
             print_line(f"{contracts}: the parties would be {after} (now {listed(change.before)}){approval}")
         elif change.missing:
             print_line(f"{contracts}: the parties will be {after}; missing approvals: {listed(change.missing)}")
-            print_line(f"  each of their operators runs: {change.approval}")
+            print_line(f"  each of their operators runs: {change.approval}", for_others=True)
         else:
             print_done(f"{contracts}: the parties are now {after}")
         if (group := change.group) and group.path:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,6 +11,7 @@ import click
 
 from quorumkit.cli.options import Seconds, json_option, nodes_argument, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
+from quorumkit.model.advice import quoted
 
 if TYPE_CHECKING:
     from quorumkit.platforms.nodes import OpenNetwork
@@ -69,7 +69,7 @@ def plan(nodes: OpenNetwork, without: Sequence[str], output: Path, as_json: bool
     _show_contracts(nodes, contracts)
     for name in blocking_parties(nodes, recovery):
         warn(f"no private contract can be created while transaction_manager.always_for names {name}")
-    print_line(f"next, {survivors} must sign this file: quorumkit recover sign {_quoted(output)}{nodes.option}")
+    print_line(f"next, {survivors} must sign this file: quorumkit recover sign {quoted(output)}")
 
 
 @recover.command()
@@ -104,7 +104,7 @@ def sign(nodes: OpenNetwork, path: Path, as_json: bool) -> None:
             print_line(f"signed {what}; pass {path} on to {label(nodes, recovery.unsigned)} to sign it")
         else:
             print_done(f"all survivors have signed {what}")
-            print_line(f"next, every operator applies this file: quorumkit recover apply {_quoted(path)}{nodes.option}")
+            print_line(f"next, every operator applies this file: quorumkit recover apply {quoted(path)}")
     if recovery.unsigned:
         raise click.exceptions.Exit(_INCOMPLETE)
 
@@ -152,14 +152,10 @@ def apply(nodes: OpenNetwork, path: Path, timeout: float, as_json: bool) -> None
         raise click.exceptions.Exit(_INCOMPLETE)
 
 
-def _quoted(path: Path) -> str:
-    return shlex.quote(str(path))
-
-
 def _show_contracts(nodes: OpenNetwork, contracts: Mapping[str, Sequence[str]]) -> None:
     for name, addresses in contracts.items():
         more = f" and {len(addresses) - 5} more" if len(addresses) > 5 else ""
         print_line(
             f"private contracts that take no transactions until {name} is removed from them: {', '.join(addresses[:5])}"
-            f"{more} (quorumkit private remove-party {name} --all{nodes.option})"
+            f"{more} (quorumkit private remove-party {name} --all)"
         )

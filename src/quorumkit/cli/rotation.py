@@ -50,7 +50,7 @@ def rotate(
 
     names = nodes.chosen([name] if name else [])
     if len(names) > 1:
-        raise UsageError("which node?", hint=f"quorumkit keys rotate {names[0]} --key {key}{nodes.option}")
+        raise UsageError("which node?", hint=f"quorumkit keys rotate {names[0]} --key {key}")
     if cancel and (stolen or again or dry_run):
         raise UsageError("--cancel takes none of --stolen, --again and --dry-run", hint="leave them out")
     name, notes = names[0], list[str]()

@@ -258,7 +258,7 @@ def state(
     if times.decided and (private or url is None):
         raise UsageError(
             "--convert-times and --keep-times: only for the public state with --url",
-            hint="give the choices for private contracts to `quorumkit migrate`",
+            hint="give the choices for private contracts to `migrate`",
         )
     if url is not None:
         refuse_unused("with --rpc, which names the node", "directory")
@@ -345,7 +345,7 @@ async def _export_url(
     if not private and form == "state":
         print_line(filler_words(exported.block + 1))
     if private and not manager and not contracts:
-        warn("without --tm the file has no parties, so `quorumkit migrate` needs --parties for your contracts")
+        warn("without --tm the file has no parties, so `migrate` needs --parties for your contracts")
     if manager:
         print_line(
             f"{sum(known)} of {len(known)} contracts have their parties: a node knows those of the contracts it created"

@@ -65,7 +65,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
         if decision.kind != "hand-over" or decision.declined:
             print_line(f"  {_count(decision)}")
         if decision.waits_for:
-            print_line(f"  waits for you: quorumkit votes approve {decision.id}{nodes.option}")
+            print_line(f"  waits for you: quorumkit votes approve {decision.id}")
     for reason in [] if as_json else unread:
         warn(reason)
     if unread:
@@ -150,8 +150,9 @@ def end_if_open(decisions: Sequence[Decision], *, as_json: bool, complete: bool 
             print_line(f"next step: {decision.subject}")
         else:
             print_line(f"open vote to {decision.subject}: {_count(decision)}")
-        who = "you run" if decision.waits_for and decision.missing == decision.waits_for else "their operators run"
-        print_line(f"  {who}: quorumkit votes approve {decision.id}")
+        is_own = bool(decision.waits_for) and decision.missing == decision.waits_for
+        who = "you run" if is_own else "their operators run"
+        print_line(f"  {who}: quorumkit votes approve {decision.id}", for_others=not is_own)
     if waiting or not complete:
         raise click.exceptions.Exit(INCOMPLETE)
 

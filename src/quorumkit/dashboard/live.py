@@ -21,12 +21,14 @@ from quorumkit.dashboard.rules import load_rules, rules_summary
 from quorumkit.dashboard.view import View
 from quorumkit.dashboard.votes import load_votes, open_decisions, with_waiting_decisions
 from quorumkit.ethereum.abi import Interfaces
+from quorumkit.model.advice import directory_option
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus, fault_words
 from quorumkit.model.software import nodes_by_software
 from quorumkit.node.log import ErrorReporter, restart_on_error
 from quorumkit.operations.lifecycle.nodes import validators_up
+from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import one_line
 from quorumkit.util.tasks import background_tasks
 
@@ -76,7 +78,7 @@ class LiveNetwork:
             "versions": [[one_line(str(each)), names] for each, names in nodes_by_software(statuses).items()],
             "votes": self._votes.current,
             "decisions": open_decisions(view, self._decisions.current, self._votes.current, rules),
-            "option": view.nodes.option,
+            "option": directory_option(view.nodes.directory.path) if isinstance(view.nodes, OpenNetwork) else "",
             "rules": rules and rules_summary(rules, contracts),
             "private": groups and groups.to_json(),
             "errors": {"rules": self._rules.error, "private": self._groups.error} if is_readable else {},

@@ -376,7 +376,7 @@ def _state_in_cache(program: GoProgram, what_for: str) -> Finding:
             return Finding(subject, "note", text, advice)
         return Finding(subject, "ok", f"built, SHA-256 {binary.sha256[:16]}…; for {what_for}")
     text = f"not built yet; for {what_for}"
-    return Finding(subject, "note", text, "the first `quorumkit up` that needs it builds it, in 1 to 5 minutes")
+    return Finding(subject, "note", text, "the first `up` that needs it builds it, in 1 to 5 minutes")
 
 
 def _go(programs: Sequence[GoProgram]) -> Finding:

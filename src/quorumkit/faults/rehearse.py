@@ -172,7 +172,7 @@ async def rehearse(
     if not before.ok:
         raise NodeError(
             f"{network.spec.name}: the check before the first round failed: {before.breaches[0].text}",
-            hint=f"quorumkit check{network.directory.as_argument}",
+            hint="quorumkit check",
         )
     history = private_directory(network.directory.state) / f"rehearsal-{seed}.jsonl"
     result = Rehearsal(seed, history, rate)

@@ -133,9 +133,9 @@ class Contacts:
 def _renewal(named: Collection[str] | None) -> str:
     """Returns the way to new keys, given `ErrorAnswer.old_keys`."""
     if named is None:
-        return "join in a new directory, for which a validator runs `quorumkit members invite NAME --replace`"
+        return "join in a new directory, for which a validator runs `members invite NAME --replace`"
     # A new account comes with a new validator key. The parties approve a TM key only once all others are accepted.
     keys = [key for key in ("account" if "account" in named else "validator", "tm") if key in named]
     commands = " and then ".join(f"`quorumkit keys rotate --key {key} --again`" for key in keys)
     parties = "; the other parties then give your contracts back, in `quorumkit votes`" if "tm" in keys else ""
-    return f"run {commands or '`quorumkit keys rotate` for each key that has changed since'}{parties}"
+    return f"run {commands or '`quorumkit keys rotate --key KEY` for each key that has changed since'}{parties}"

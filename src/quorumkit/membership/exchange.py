@@ -494,7 +494,7 @@ class Exchange:
             raise NodeError(
                 f"{local.name}: its keys differ from the identity that the nodes agreed on",
                 hint="restore the keys from a backup, or empty the node's directory and replace it: quorumkit node "
-                "replace",
+                "replace NODE",
             )
         existing = membership.current[local.ordinal]
         local.generation = existing.document.generation

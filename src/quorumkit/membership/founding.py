@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from quorumkit.node.node import Node
 
 _REWRITE_INTERVAL = 60.0  # seconds
-_RESTORE = "restore its backup with `quorumkit restore`, or in a pod with the chart's value `restore.from`"
+_RESTORE = "restore its backup with `quorumkit restore FILE DIR`, or in a pod with the chart's value `restore.from`"
 _SOURCE = "founding"
 _RISK = "would found a second ledger if it lost its directory"
 _FIRST_PAUSE, _MAX_PAUSE = 0.5, 30.0  # seconds

@@ -64,7 +64,7 @@ def parse_invitation(text: str, source: object) -> Invitation:
     Raises:
         UsageError: the text has no invitation, a damaged one, or several; the message does not repeat it.
     """
-    hint = f"it must contain the whole text that `quorumkit members invite` printed, which begins with {PREFIX}"
+    hint = f"it must contain the whole text that `members invite` printed, which begins with {PREFIX}"
     try:
         found = {_decoded(each) for each in _TEXT.findall(_ADDED_BY_MAIL.sub("", text))}
     except ValueError:

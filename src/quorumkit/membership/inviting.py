@@ -71,7 +71,7 @@ class Inviter:
         if problem := self._problem(checked_member_name(name), replaces=replaces, returns=returns):
             raise NodeError(problem)
         if sum(each.state(self._now) == "open" for each in self._issued.values()) >= MAX_OPEN:
-            raise NodeError(f"{MAX_OPEN} invitations are open or void; revoke some with `quorumkit members revoke`")
+            raise NodeError(f"{MAX_OPEN} invitations are open or void; revoke some: quorumkit members revoke NAME")
         issued = IssuedInvitation(
             name, secrets.token_urlsafe(24), round(self._now + seconds), replaces, returns=returns
         )
@@ -163,7 +163,7 @@ class Inviter:
                 "invitation",
                 f"the invitation is for the present node key of {issued.name}, which this node does not have; "
                 "restore a later backup, or stop this node and join in a new directory, with new keys of all kinds and "
-                f"an invitation from `quorumkit members invite {issued.name} --replace`",
+                f"an invitation from `members invite {issued.name} --replace`",
             )
         await self._updater.read_validators()
         with local.refusals_logged(source):  # its other keys may be outdated, which it learns once it is back

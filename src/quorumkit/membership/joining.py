@@ -58,7 +58,7 @@ async def redeem(
     if invitation.tls and tls is None:
         raise UsageError(
             f"the exchange at {invitation.endpoint} requires a certificate",
-            hint="start the node with `quorumkit node run --invitation-file`, and --tls-cert, --tls-key and --tls-ca",
+            hint="start the node with `node run --invitation-file`, and --tls-cert, --tls-key and --tls-ca",
         )
     if link and link.port and invitation.link is None:
         raise UsageError(

@@ -46,5 +46,5 @@ async def check_switch(local: LocalNode, membership: Membership) -> None:
     if not has_links and (silent := [local.label(ordinal) for ordinal in sorted(others - left_out - able.keys())]):
         raise NodeError(
             f"a link might cut off {', '.join(silent)}, as no answer shows a release of Quorumkit that has links",
-            hint="wait until all members run, or deny one that is gone (`quorumkit members deny`)",
+            hint="wait until all members run, or deny one that is gone (`quorumkit members deny NAME`)",
         )

@@ -303,7 +303,7 @@ class LocalNode:
         self.log("WARN", text + (f" [repeated {count} times since]" if count else ""))
 
 
-_LOST_KEY = "restore it from a backup, or empty the node's directory and replace the node: quorumkit node replace"
+_LOST_KEY = "restore it from a backup, or empty the node's directory and replace the node: quorumkit node replace NODE"
 
 
 def own_identity(

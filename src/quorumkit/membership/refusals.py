@@ -40,10 +40,10 @@ REASONS: dict[Code, tuple[int, str]] = {
     ),
     "not_admitted": (
         403,
-        "more than half of the current validators must sign it: quorumkit node replace NAME on their nodes",
+        "more than half of the current validators must sign it: `node replace NAME` on their nodes",
     ),
-    "not_invited": (403, "a validator must invite it with `quorumkit members invite NAME`; then use `quorumkit join`"),
-    "invitation": (403, "ask a validator for a new invitation: quorumkit members invite NAME"),
+    "not_invited": (403, "a validator must invite it with `members invite NAME`; then use `join`"),
+    "invitation": (403, "ask a validator for a new invitation, from `members invite NAME`"),
     "expelled": (403, "the validators' decision is final: stop that node"),
 }
 """The HTTP status (RFC 9110) and the hint of each code."""

@@ -39,7 +39,7 @@ _SOLE_MEMBERS_FORMAT = 1
 MALFORMED = (Refusal, KeyError, TypeError, AttributeError, ValueError)
 """The errors that wrong content of a file causes."""
 
-_RESTORE = "restore it from a backup; or empty the node's directory and replace the node: quorumkit node replace"
+_RESTORE = "restore it from a backup; or empty the node's directory and replace the node: quorumkit node replace NODE"
 
 
 @dataclass(frozen=True)

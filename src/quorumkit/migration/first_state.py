@@ -26,9 +26,7 @@ def default_fields(export: Path, *, is_member: bool, first_block: int | None = N
     if not origin.goquorum or origin.private:
         return {}
     if origin.undecided_times:
-        raise UsageError(
-            f"{export} is from raft", hint=f"in `quorumkit export state`, {undecided_words(origin.undecided_times)}"
-        )
+        raise UsageError(f"{export} is from raft", hint=f"in `export state`, {undecided_words(origin.undecided_times)}")
     fields: dict[str, Any] = {"chain_id": header.chain_id, "genesis.first_block": header.block + 1}
     if header.block and first_block in (None, header.block + 1):
         fields["genesis.previous_hash"] = header.block_hash
@@ -41,7 +39,7 @@ def warnings_about(export: Path, spec: NetworkSpec) -> list[str]:
     if origin_of(export).goquorum and header.chain_id != spec.chain_id:
         warnings.append(
             f"{export} is of chain {header.chain_id}, not {spec.chain_id}: signatures for the old chain are void, and "
-            "`quorumkit migrate` refuses its private contracts"
+            "`migrate` refuses its private contracts"
         )
     codes = ((each["address"], each["code"]) for each in accounts_in(export) if "code" in each)
     if spec.genesis.first_block <= header.block and (readers := _number_readers(codes, spec)):

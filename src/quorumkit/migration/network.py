@@ -35,6 +35,7 @@ from quorumkit.migration.old_manager import OldManager
 from quorumkit.migration.plan import Plan, plan_contracts
 from quorumkit.migration.report import Finding, Report
 from quorumkit.migration.times import TimeChoices, convert_file, time_findings
+from quorumkit.model.advice import with_directory
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.directory_lock import locked
 from quorumkit.model.network import Node
@@ -243,7 +244,7 @@ def _finish(
 
 
 def _start_over(new: NetworkDirectory) -> str:
-    return f"name a new directory, or remove it first: quorumkit destroy{new.as_argument}"
+    return with_directory("name a new directory, or remove it first: quorumkit destroy", new.path)
 
 
 def _time_choices(earlier: _Record | None, given: TimeChoices, new: NetworkDirectory) -> TimeChoices | None:
@@ -275,12 +276,12 @@ def _check_old(old: OpenNetwork, new: NetworkDirectory) -> None:
     if spec.identities != "generated":
         raise UsageError(
             f"{path} does not have its nodes' keys, as each node created its own",
-            hint="each member exports its node with `quorumkit export state --rpc`: see docs/how-to/leave-goquorum.md",
+            hint="each member exports its node with `export state --rpc`: see docs/how-to/leave-goquorum.md",
         )
     if spec.nodes.denied:
         raise UsageError(
             f"node{spec.nodes.denied[0]} is denied, and would be a member of the new network",
-            hint="remove it with `quorumkit node remove`, or allow it with `quorumkit members allow`",
+            hint="remove it with `node remove`, or allow it with `members allow`",
         )
     check_keys(old)
 
@@ -371,7 +372,7 @@ async def _export_private(
     if stopped := [status.name for status in await old.status() if not status.started]:
         raise NodeError(
             f"{stopped[0]} does not run, so its private contracts are unknown",
-            hint=f"quorumkit node start {stopped[0]}{old.directory.as_option}",
+            hint=with_directory(f"quorumkit node start {stopped[0]}", old.directory.path),
         )
     exports = {}
     roots: StorageRoots = {}
@@ -379,7 +380,8 @@ async def _export_private(
         path = folder / f"{node.name}.state"
         async with _connect(old, node) as connection:
             if (await connection.header(header.block)).block_hash != header.block_hash:
-                raise NodeError(f"{node.name} has another block {header.block} than the others", hint="quorumkit check")
+                hint = with_directory("quorumkit check", old.directory.path)
+                raise NodeError(f"{node.name} has another block {header.block} than the others", hint=hint)
             with missing.note(private=True):
                 manager = OldManager(old.directory.node(node.name) / TM_SOCKET)
                 history = network_history.private_history(new, node.name)

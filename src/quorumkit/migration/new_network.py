@@ -14,6 +14,7 @@ from typing import Any
 from quorumkit.errors import GenesisMismatchError, RpcError
 from quorumkit.ethereum.hashing import TrieRoot, encode_account, keccak256_hex
 from quorumkit.ethereum.rpc import Rpc, expecting
+from quorumkit.model.advice import with_directory
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.genesis_state import accounts_in, rows_in
 from quorumkit.model.node_keys import (
@@ -161,7 +162,7 @@ async def check_first_block(network: OpenNetwork, state: Path) -> None:
     if actual != (expected := _expected_root(network, state)):
         raise GenesisMismatchError(
             f"{name}: block 0 has the state root {actual}, and the old accounts give {expected}",
-            hint=f"start again: quorumkit destroy{network.directory.as_argument}",
+            hint=with_directory("start again: quorumkit destroy", network.directory.path),
         )
 
 

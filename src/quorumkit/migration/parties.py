@@ -156,7 +156,7 @@ class PartySearch:
             raise NodeError(
                 f"{self.node.name} no longer finds {transaction} by its hash, which may have created a contract",
                 hint="start it with --txlookuplimit 0 while the chain still makes blocks, as only a new block starts "
-                "the repair; or export without --tm, and name the parties with `quorumkit migrate --parties`",
+                "the repair; or export without --tm, and name the parties with `migrate --parties`",
             )
 
     async def _children(self, calls: list[_Private], unexplained: set[str]) -> dict[str, set[str]]:

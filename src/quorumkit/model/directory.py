@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quorumkit.errors import CorruptFileError, NewerFormatError, NotANetworkError, NotRunningError, SpecError
+from quorumkit.model.advice import quoted
 from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.genesis_validators import GENESIS_VALIDATORS_NAME, read_genesis_validators
 from quorumkit.model.members import NO_ACCOUNT, MemberNetwork
@@ -119,20 +119,6 @@ class NetworkDirectory:
     def node(self, name: str) -> Path:
         return self.nodes / name
 
-    @property
-    def as_argument(self) -> str:
-        """The argument that names this network in suggested commands; empty for the default network."""
-        return "" if self._is_default else f" {shlex.quote(str(self.path))}"
-
-    @property
-    def as_option(self) -> str:
-        """Like `as_argument`, for commands about a node, which take the network as an option."""
-        return "" if self._is_default else f" -d {shlex.quote(str(self.path))}"
-
-    @property
-    def _is_default(self) -> bool:
-        return self.path.absolute() == default_directory().absolute()
-
     def former_nodes(self, spec: NetworkSpec) -> list[Path]:
         """Directories of nodes that are no longer in the spec. Their processes may still run."""
         current = set(node_names(spec))
@@ -164,7 +150,8 @@ class NetworkDirectory:
         self.check_spec_is_not_lost()
         if not self.exists():
             problem = "no such directory" if not self.path.exists() else f"no {SPEC_NAME} in it"
-            hint = f"name your network's directory with `-d DIR`, or create one with `quorumkit init {self.path} -n 5`"
+            create = f"quorumkit init {quoted(self.path)} -n 5"
+            hint = f"name your network's directory with `-d DIR`, or create one with `{create}`"
             raise NotANetworkError(f"{self.path}: not a network ({problem})", hint=hint)
         return read_spec(self.spec, self.made_with)
 
@@ -210,7 +197,7 @@ class NetworkDirectory:
         if not self.is_network(spec):
             raise NotRunningError(
                 f"{self.path}: its nodes have not agreed on a network yet",
-                hint=f"start it: quorumkit up{self.as_argument}",
+                hint="start it: quorumkit up",
             )
         records = [read_record(self.node(name)) for name in node_names(spec)]
         for ordinal, record in zip(own_ordinals(spec), records, strict=True):
@@ -314,9 +301,7 @@ def _from_peer_record(
 def not_running(directory: NetworkDirectory, name: str | None = None) -> NotRunningError:
     """The error for a command that needs the network, or one of its nodes, to run. `name` is the name to show; by
     default the directory's path."""
-    return NotRunningError(
-        f"{name or directory.path}: not running", hint=f"start it: quorumkit up{directory.as_argument}"
-    )
+    return NotRunningError(f"{name or directory.path}: not running", hint="start it: quorumkit up")
 
 
 def recorded_validators(directory: NetworkDirectory) -> int | None:

@@ -48,6 +48,6 @@ def locked(directory: NetworkDirectory) -> Iterator[None]:
             yield
     except Timeout:
         raise NodeError(
-            f"{path}: another quorumkit command is changing this network",
+            f"{path}: another command is changing this network",
             hint="wait for that command to finish, or stop it",
         ) from None

@@ -75,7 +75,7 @@ def check_drift(spec: NetworkSpec, genesis: Mapping[str, Any], *, validators: in
                 f"nodes.validators: {spec.nodes.validators} does not match the genesis that the chain was started "
                 f"with, which has {validators}",
                 hint=f"set it to {validators} again: a chain cannot change its genesis. To change the validators of a "
-                "running network, use `quorumkit node add` and `quorumkit validators add`, or `validators remove`",
+                "running network, use `quorumkit node add` and `quorumkit validators add NODE`, or `validators remove`",
             )
         raise GenesisMismatchError(
             "; ".join(map(str, found)),

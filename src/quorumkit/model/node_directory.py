@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import shlex
 from bisect import bisect_right
 from pathlib import Path
 from typing import Any
 
 from quorumkit.errors import NotRunningError
+from quorumkit.model.advice import quoted
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord, read_record
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME, parse_spec
-from quorumkit.util.text import read_path_variable
 
 NODE_VARIABLE = "QUORUMKIT_NODE_DIR"
 """Variable that names the node's directory in its container."""
@@ -35,15 +34,6 @@ class NodeDirectory(NetworkDirectory):
         """Changes nothing: whoever made the directory chose who may read it, such as a pod's group."""
         return []
 
-    @property
-    def as_argument(self) -> str:
-        return self.as_option
-
-    @property
-    def as_option(self) -> str:
-        is_default = (named := read_path_variable(NODE_VARIABLE)) and named.absolute() == self.path.absolute()
-        return "" if is_default else f" --through {shlex.quote(str(self.path))}"
-
     def exists(self) -> bool:
         return (self.path / RECORD_NAME).is_file()
 
@@ -60,7 +50,7 @@ class NodeDirectory(NetworkDirectory):
         if not self.exists():
             raise NotRunningError(
                 f"{self.path}: {'not a member of a network yet' if self.path.is_dir() else 'no such directory'}",
-                hint=f"see what the node waits for: quorumkit node status {shlex.quote(str(self.path))}",
+                hint=f"see what the node waits for: quorumkit node status {quoted(self.path)}",
             )
         return parse_spec(_spec_fields(read_record(self.path)), source=str(self.path / RECORD_NAME))
 

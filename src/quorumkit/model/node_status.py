@@ -283,7 +283,7 @@ STUCK_ACCOUNTS = "stuck_accounts"
 STUCK_TRANSACTIONS = "stuck_transactions"
 """Figure of the same node: a text that names the first of these transactions."""
 
-_SEE_STATUS = "`quorumkit status` on the node has the details"
+_SEE_STATUS = "`status` on the node has the details"
 _ANOTHER_PARTY = "another party"
 _ADDRESS_OR_KEY = re.compile(r"0x[0-9a-fA-F]{40,}|[A-Za-z0-9+/]{43}=")
 

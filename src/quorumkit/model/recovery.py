@@ -87,6 +87,4 @@ class Recovery(BaseModel):
         try:
             return cls.model_validate(value)
         except ValidationError:
-            raise CorruptFileError(
-                f"{source}: not a plan of a recovery", hint="`quorumkit recover plan` writes one"
-            ) from None
+            raise CorruptFileError(f"{source}: not a plan of a recovery", hint="`recover plan` writes one") from None

@@ -9,7 +9,7 @@ from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.problems import Problem
 
-WAY_BACK = "ask a member for `quorumkit members invite NAME --returning`, and use it with `quorumkit join`"
+WAY_BACK = "ask a member for `members invite NAME --returning`, and use it with `join`"
 
 UNSIGNED = "unsigned_heights"
 """Figure: the heights since each validator last signed or proposed, by the name of its node."""
@@ -148,17 +148,18 @@ class Attendance:
             return Problem("validator_absent", text, "run `quorumkit keys rotate --key validator`")
         elif not seat.can_sign:
             why = "has its seat under a key that its node does not have"
-            remedy = "finish the `quorumkit keys rotate` or `quorumkit node replace` that changed the key"
+            remedy = "finish the `keys rotate` or `node replace` that changed the key"
         elif member.own:
             remedy = f"see `quorumkit logs {member.label}`, its clock and its load"
             text = "it has signed none of the last blocks"
             return Problem("validator_absent", text, remedy) if member.name in self.silent else None
         elif member.expelled:  # the nodes vote it out, unless it is one of the last four
-            why, remedy = "is expelled, but still has a seat", "vote in a successor with `quorumkit validators add`"
+            why = "is expelled, but still has a seat"
+            remedy = "vote in a successor with `quorumkit validators add NAME`"
         elif member.denied:
             why, remedy = "is denied, but still has a seat", f"run `quorumkit validators remove {member.label}`"
         elif member.name in self.outdated:
-            why, remedy = "runs with keys that it has replaced", "its operator must run `quorumkit keys rotate`"
+            why, remedy = "runs with keys that it has replaced", "its operator must run `keys rotate`"
         elif member.name in self.unconnected:
             why, remedy = "is not connected", "its node must run, and its ports must be open"
         elif member.name in self.silent:

@@ -442,7 +442,7 @@ def backup_problem(spec: NetworkSpec) -> str | None:
     if spec.consensus.kind != "bft":
         return (
             f"backup: only with bft, as a node with {spec.consensus.kind} must be stopped for its copy; "
-            "run `quorumkit backup` from a timer instead"
+            "run `backup` from a timer instead"
         )
     if spec.runtime == "compose" and not is_address(spec.backup.to):
         return "backup.to: a container cannot reach a directory of this machine; use an address such as s3://BUCKET"

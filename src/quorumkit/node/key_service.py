@@ -166,4 +166,4 @@ def _remedy(manager: str | None) -> str:
         return "new credentials go into `quorumkit up --restart`, or into the pod's Secret before its restart"
     if manager:
         return f"new credentials go into its {manager}, which must then be restarted"
-    return "new credentials go into the environment of `quorumkit up`"
+    return "new credentials go into the environment of `up`"

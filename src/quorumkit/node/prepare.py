@@ -344,7 +344,7 @@ def must_create_chain(directory: Path, engine: Engine, record: NodeRecord, genes
     if engine.has_chain(directory):
         return created_from is None  # the first attempt was interrupted; repeating it is safe
     if reason := chain_reset_problem(directory, record, had_chain=created_from is not None):
-        instead = "replace the node: quorumkit node replace" if record.peers else "start over: quorumkit destroy"
+        instead = "replace the node: quorumkit node replace NODE" if record.peers else "start over: quorumkit destroy"
         raise CorruptFileError(
             f"{directory}: the chain is missing, and {reason}",
             hint=f"restore the whole data directory from one backup, or {instead}",

@@ -269,7 +269,7 @@ class RunningState:
         if self._record.denied and self._record.ordinal in self._roster.current.expelled:
             self._set_state("removed", "the validators have shut it out, which cannot be undone")
         elif self._record.denied:
-            self._set_state("removed", "the other nodes deny its connections (to undo: quorumkit members allow)")
+            self._set_state("removed", "the other nodes deny its connections (to undo: quorumkit members allow NODE)")
         elif consensus is not None and consensus.removed:
             self._set_state("removed", problem)
         elif (self._is_stalled and not is_joining) or (problem and self._was_ready) or (consensus and consensus.halted):

@@ -92,5 +92,5 @@ def explain_disk_problem(reason: str, directory: Path, storage: Storage, *, free
         return reason
     remedy = store.remedy(ANY_NODE)
     if store.name == "chain" and not can_sync:
-        remedy = "restore it from a backup, or replace the node: quorumkit node replace"
+        remedy = "restore it from a backup, or replace the node: quorumkit node replace NODE"
     return f"{directory}: files on the disk are corrupted: {reason} ({remedy})"

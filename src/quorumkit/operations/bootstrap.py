@@ -257,15 +257,15 @@ def _check_can_enter(directory: NetworkDirectory, spec: NetworkSpec) -> None:
         if not is_founding and not ExchangeStore(node).lock_path.exists():
             raise NodeError(
                 f"{node}: the node's files are missing",
-                hint="if `quorumkit join` was interrupted, run it again. Otherwise restore a backup, or join with an "
-                f"invitation from `quorumkit members invite {member.name or node.name} --replace`",
+                hint="if `join` was interrupted, run it again. Otherwise restore a backup, or join with an "
+                f"invitation from `members invite {member.name or node.name} --replace`",
             )
     elif spec.admission == "invitation" and spec.identities == "exchanged":
         known = _recorded_names(_records(directory), spec)
         if known and (new := [name for name in node_names(spec) if name not in known]):
             raise NodeError(
                 f"{new[0]}: with `admission: invitation`, the nodes accept no new node without an invitation",
-                hint="use `quorumkit members invite` and `quorumkit join`",
+                hint="use `members invite` and `join`",
             )
 
 

@@ -39,7 +39,7 @@ async def any_client(network: OpenNetwork) -> tuple[str, Rpc]:
             return node.name, rpc
     raise RpcError(
         f"{network.spec.name}: no node's client can be reached",
-        hint=f"see quorumkit status{network.directory.as_argument}",
+        hint="see quorumkit status",
     )
 
 

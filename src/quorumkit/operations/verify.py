@@ -186,7 +186,7 @@ async def verify_network(
 ) -> Verification:
     """Verifies the nodes of a directory. Raises like `verify`, and `NotRunningError` if they do not run."""
     await network.require_running()
-    look = f"`quorumkit status{network.directory.as_argument}` and `quorumkit logs NODE{network.option}`"
+    look = "`quorumkit status` and `quorumkit logs NODE`"
     result = await verify(network, progress, timeout=timeout, starting=starting, look=look)
     if result.ok and not network.controls_all:
         await _verify_as_member(network, result, progress, timeout, look)

@@ -63,7 +63,6 @@ async def wait_until_complete(
     # A denied node with its own keys may be lost for good, or may not know that it is denied.
     denied = network.spec.nodes.denied if network.spec.identities == "exchanged" else ()
     total = sum(node.ordinal not in denied for node in network.plan.nodes)
-    argument, option = network.directory.as_argument, network.directory.as_option
     limit, syncing = timeout or startup_timeout(total) + total * _state_seconds(network), SyncProgress()
     clock = asyncio.get_running_loop().time
     began = clock()
@@ -86,12 +85,11 @@ async def wait_until_complete(
                 if failed:
                     raise NodeError(
                         "; ".join(f"{status.name}: {status.error}" for status in failed),
-                        hint=f"see `quorumkit logs {failed[0].name}{option}`; "
-                        f"`quorumkit down{argument}` stops the rest",
+                        hint=f"see `quorumkit logs {failed[0].name}`; `quorumkit down` stops the rest",
                     )
                 if reason := next(filter(None, (status.figures.get(HALTED) for status in statuses)), None):
                     check_halt_is_real(statuses)
-                    raise NodeError(reason, hint=f"the nodes keep running; `quorumkit down{argument}` stops them")
+                    raise NodeError(reason, hint="the nodes keep running; `quorumkit down` stops them")
                 for status, problem in problems_in(statuses):
                     if problem.kind.fails_up and (status.ready or not problem.needs_sync):
                         raise NodeError(f"{label_of(status)}: {problem.text}", hint=problem.remedy)
@@ -107,8 +105,7 @@ async def wait_until_complete(
     late += dict.fromkeys(str(each) for _, each in problems_in(statuses) if each.code not in _SHORTCOMINGS)
     raise WaitTimeoutError(
         f"not complete after {timeout or round(clock() - began):g} s: {'; '.join(late) or 'no node answered'}",
-        hint=f"the network keeps running: see `quorumkit status{argument}` and `quorumkit logs NODE{option}`; "
-        f"`quorumkit down{argument}` stops it",
+        hint="the network keeps running: see `quorumkit status` and `quorumkit logs NODE`; `quorumkit down` stops it",
     )
 
 

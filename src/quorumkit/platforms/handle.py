@@ -108,11 +108,6 @@ class Nodes(ABC):
         """Whether these are all nodes of the network, and not one member's node."""
         return self.spec.member is None
 
-    @property
-    def option(self) -> str:
-        """The option that selects these nodes in suggested commands, with a space in front; empty if none is needed."""
-        return ""
-
     def member(self, text: str) -> Member:
         """Finds a member by its alias, name or number: `insurer`, `node2` or `2`.
 
@@ -156,8 +151,8 @@ class Nodes(ABC):
         """
         if not self.controls_all:
             raise UsageError(
-                f"`quorumkit {command}` needs all nodes of a network, as {why}; this directory has one member's node",
-                hint="run it in a directory that has all nodes, such as a test network from `quorumkit up -n 4`",
+                f"`{command}` needs all nodes of a network, as {why}; this directory has one member's node",
+                hint="run it in a directory that has all nodes, such as a test network from `up -n 4`",
             )
 
     # Asking and waiting.

@@ -145,7 +145,7 @@ def read_launch(node: Path) -> Launch | None:
     Raises:
         CorruptFileError: the file is damaged.
     """
-    path, hint = node / LAUNCH_NAME, "remove it, and start the node with `quorumkit node run`"
+    path, hint = node / LAUNCH_NAME, "remove it, and start the node with `node run`"
     try:
         value = read_json(path, what="list of options", hint=hint)
         return Launch({str(name): str(each) for name, each in value["options"].items()}, value["output"])

@@ -114,7 +114,7 @@ class NodeProgram:
             except RpcError:
                 if runs:
                     raise
-                hint = f"start it: quorumkit up {self._network}"
+                hint = "start it: quorumkit up"
                 raise NotRunningError(f"{self._network}: not running", hint=hint) from None
 
         return await retry(reach, every=CONTROL_POLL, timeout=CONTROL_TIMEOUT if wait_for_start else 0)
@@ -141,7 +141,7 @@ class NodeProgram:
                 yield
         except Timeout:
             raise NodeError(
-                f"{self._network}: another quorumkit command is starting or stopping this network",
+                f"{self._network}: another command is starting or stopping this network",
                 hint="wait until it has finished, or stop it",
             ) from None
 

@@ -122,10 +122,6 @@ class OpenNetwork(Nodes):
             return (*super().members, *invited_by(self.directory, self.plan))
         return members_known_to(self.directory.node(self.plan.nodes[0].name), self.plan)
 
-    @property
-    def option(self) -> str:
-        return self.directory.as_option
-
     # Status.
 
     async def is_running(self) -> bool:
@@ -313,10 +309,10 @@ class OpenNetwork(Nodes):
             raise UsageError(
                 "kubernetes.values.updateStrategy: with RollingUpdate, Kubernetes upgrades the pods itself",
                 hint=f"set kubernetes.image to the new image in {SPEC_NAME}, then run quorumkit up"
-                f"{self.directory.as_argument}; or remove updateStrategy",
+                f"; or remove updateStrategy",
             )
-        units, again = await self.platform.units(), self.directory.as_argument
-        restart = f"quorumkit down{again}, then quorumkit up{again}"
+        units = await self.platform.units()
+        restart = "quorumkit down, then quorumkit up"
         if self.spec.runtime == "process" and any(unit.build for unit in units.values()):
             raise NodeError(
                 f"{self.directory.path}: the nodes run a client that was given for this start only",

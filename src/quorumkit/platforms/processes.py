@@ -431,7 +431,7 @@ class ProcessPlatform:
         if missing:
             raise NotRunningError(
                 f"no log of {', '.join(missing)} yet",
-                hint=f"start the network: quorumkit up{self._directory.as_argument}",
+                hint="start the network: quorumkit up",
             )
         # -F follows the new file when the log is rotated.
         arguments = ["tail", f"--lines={lines}", *(["-F"] if follow else [])]

@@ -46,7 +46,7 @@ class SingleNodePlatform:
         self._name = read_record(self._path).name
         self._binary = binary or directory.engine_override(spec)
         self._program = program_of(directory.path)
-        self.terms = PlatformTerms("node program", f"`quorumkit logs{directory.as_option}`", PROGRAMS_POLL)
+        self.terms = PlatformTerms("node program", "`quorumkit logs`", PROGRAMS_POLL)
 
     def manager(self) -> tuple[str, str] | None:
         """Returns what runs the node program, and the command that shows its log; None if the operator does."""
@@ -54,7 +54,7 @@ class SingleNodePlatform:
         if self._path == _IN_CONTAINER:
             return "its container", "`kubectl logs` or `docker logs`"
         if network.exists() and network.nodes == self._path.parent:
-            return f"the network in {network.path}", f"`quorumkit logs {self._name}{network.as_option}`"
+            return f"the network in {network.path}", f"`quorumkit logs {self._name}`"
         with contextlib.suppress(psutil.Error):
             if (process := self._program.process()) and process.environ().get("SYSTEMD_EXEC_PID") == str(process.pid):
                 return "systemd", "`journalctl -u UNIT`"
@@ -78,7 +78,7 @@ class SingleNodePlatform:
             return launch
         raise NotRunningError(
             f"{self._directory.path}: not running, and its options are not known",
-            hint="start it with its `quorumkit node run` command; `quorumkit up` then notes the options",
+            hint="start it with its `node run` command; `quorumkit up` then notes the options",
         )
 
     def noted_launch(self) -> Launch | None:

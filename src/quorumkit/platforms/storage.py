@@ -340,6 +340,6 @@ def find_lost_storage(
         )
         raise NodeError(
             f"{directory.path}: the nodes' {what} are gone, and with them the keys and the chain",
-            hint=f"restore them from a backup; or delete the network: quorumkit destroy {directory.path}{lost_id}",
+            hint=f"restore them from a backup; or delete the network: quorumkit destroy{lost_id}",
         )
     return lost

@@ -18,7 +18,7 @@ from support.releases import release_environment
 
 INCOMPLETE = 3
 _REPEAT = re.compile(r"repeat the command|try again|run (the|this) command again")
-_REQUEST = re.compile(r"ask (\w+)[^`\n]* to run `quorumkit ([^`]+)`")
+_REQUEST = re.compile(r"ask (\w+)[^`\n]* to run `(?:quorumkit )?([^`]+)`")  # earlier releases have the prefix
 _PATIENCE = 90.0  # seconds
 
 

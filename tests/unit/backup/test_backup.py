@@ -560,7 +560,7 @@ def test_backup_verify_and_restore_print_their_results(
     assert run(["restore", made["file"], "copy"]) == 0
     output = capsys.readouterr()
     assert "bank: node1, node2, node3, node4 restored to copy, as of" in output.out
-    assert "start it: quorumkit up copy" in output.out
+    assert f"start it: quorumkit up -d {Path.cwd()}/copy" in output.out
     assert "bank has the same network with the same keys" in output.err
     shutil.rmtree(tmp_path / "copy/nodes/node3")
     assert run(["restore", made["file"], "copy", "--node", "3", "--json"]) == 0

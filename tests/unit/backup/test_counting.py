@@ -157,7 +157,7 @@ def test_restore_from_a_folder_takes_the_newest_backup_that_counts(node, capsys)
 def test_copy_that_has_outlived_its_original_is_not_passed_over(node, capsys):
     original = back_up(node)
     assert run(["restore", "disk", "second", *KEY]) == 0
-    assert "backup take-over second" in capsys.readouterr().err
+    assert f"backup take-over -d {Path.cwd()}/second" in capsys.readouterr().err
     apart = back_up(Path("second/nodes/node1").absolute()).parent
     original.rename(original.with_name(f"bank-2020{original.name[9:]}"))
     assert run(["restore", "disk", "third", *KEY]) == 2

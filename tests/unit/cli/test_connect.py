@@ -99,7 +99,7 @@ def test_snippet_goes_to_stdout_and_warnings_to_stderr(platform: FakePlatform, c
     platform.states.update(dict.fromkeys(platform.states, "stopped"))
     out, err = printed(capsys, "--to", "env")
     assert variables(out)["PRIVATE_KEY"] == KEY
-    assert err == "warning: node1 is stopped; start the network: quorumkit up\n"
+    assert err == f"warning: node1 is stopped; start the network: quorumkit up -d {Path.cwd()}/mynet\n"
 
 
 def test_unknown_account_gets_a_placeholder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:

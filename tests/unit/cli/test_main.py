@@ -66,7 +66,7 @@ def commands(group: click.Group, path: tuple[str, ...] = ()) -> Iterator[tuple[s
 def test_init_describes_every_node(capsys: Capture) -> None:
     assert run(["init", "bank", "-n", "2", "--observers", "1"]) == 0
     out = capsys.readouterr().out
-    for text in ("node1  validator", "node2  validator", "node3  observer", "enode://", "0x", "quorumkit up bank"):
+    for text in ("node1  validator", "node2  validator", "node3  observer", "enode://", "0x", "quorumkit up -d /"):
         assert text in out
     for name in ("node1", "node2", "node3"):
         password = Path(f"bank/nodes/{name}/password").read_text().strip()
@@ -181,7 +181,7 @@ def test_errors_as_json(capsys: Capture) -> None:
     assert "chain_id" in error["message"]
     error = error_json(capsys, "status", "nowhere")
     assert error["kind"] == "NotANetworkError"
-    assert "quorumkit init nowhere" in error["hint"]
+    assert f"quorumkit init {Path.cwd()}/nowhere" in error["hint"]
 
 
 @pytest.mark.parametrize("command", ["verify", "status", "down", "destroy"])
@@ -308,7 +308,7 @@ def test_network_can_be_destroyed_through_a_symlink() -> None:
 def test_stopped_network_can_be_stopped_and_destroyed(capsys: Capture) -> None:
     assert run(["init", "bank", "-n", "1"]) == 0
     assert run(["down", "bank", "--json"]) == 0
-    assert json.loads(capsys.readouterr().out.partition("start it: quorumkit up bank\n")[2])["stopped"] is False
+    assert json.loads(capsys.readouterr().out.partition(f"up -d {Path.cwd()}/bank\n")[2])["stopped"] is False
     assert "--yes" in refused(capsys, "destroy", "bank")
     assert Path("bank/quorumkit.yaml").exists()
     assert run(["destroy", "bank", "--yes", "--json"]) == 0

@@ -56,7 +56,7 @@ def test_up_shows_the_nodes(platform: FakePlatform, capsys: Capture) -> None:
     assert out[0] == "bank: 3 validators, 1 observer, geth 1.13.15, clique every 1 s, chain id 1337: running"
     assert out[1].split() == ["NODE", "ROLE", "STATE", "BLOCK", "PEERS", "RPC"]
     assert out[2].split() == ["node1", "validator", "running", "7", "3", "http://127.0.0.1:10001"]
-    assert out[6:] == ["connect your tools: quorumkit connect bank"]
+    assert out[6:] == [f"connect your tools: quorumkit connect -d {Path.cwd()}/bank"]
 
 
 def test_up_and_verify_shows_both(platform: FakePlatform, capsys: Capture) -> None:
@@ -71,7 +71,9 @@ def test_up_and_verify_shows_both(platform: FakePlatform, capsys: Capture) -> No
 def test_up_reports_a_needed_restart_and_restarts_on_request(platform: FakePlatform, capsys: Capture) -> None:
     platform.configured = None  # by an earlier Quorumkit
     names = ["node1", "node2", "node3", "node4"]
-    advice = "node1, node2, node3, node4 need a restart for a newer Quorumkit: quorumkit up --restart bank"
+    advice = (
+        f"node1, node2, node3, node4 need a restart for a newer Quorumkit: quorumkit up --restart -d {Path.cwd()}/bank"
+    )
     assert printed(capsys, "up", "bank").splitlines()[1] == advice
     assert "stop" not in platform.calls
     report = json.loads(printed(capsys, "up", "bank", "--json"))["restart"]
@@ -131,7 +133,7 @@ def test_up_reports_outdated_settings_when_it_cannot_verify(
     assert run(["up", "bank", "--verify"]) == 1
     stderr = capsys.readouterr().err
     assert "could not be verified: node1, node2, node3, node4 need a restart for a newer Quorumkit" in stderr
-    assert "quorumkit up --verify --restart bank" in stderr
+    assert f"quorumkit up --verify --restart -d {Path.cwd()}/bank" in stderr
 
 
 def test_up_exits_with_1_where_verification_fails(platform: FakePlatform, capsys: Capture) -> None:
@@ -213,7 +215,9 @@ def test_node_that_keeps_exiting_is_not_called_started(change: str, platform: Fa
     assert run(["node", change, "1", "2", "-d", "bank"]) == 1
     out, err = capsys.readouterr()
     assert out == ""
-    assert "node2 did not start: nodekey: does not match\n  try: see `quorumkit logs node2 -d bank`" in err
+    assert (
+        f"node2 did not start: nodekey: does not match\n  try: see `quorumkit logs node2 -d {Path.cwd()}/bank`" in err
+    )
 
 
 def test_stop_warns_if_it_halts_the_chain(platform: FakePlatform, capsys: Capture) -> None:
@@ -277,7 +281,7 @@ def test_console_evaluates_an_expression(platform: FakePlatform, capsys: Capture
     assert answer == {"node": "2", "result": "node2 eth.blockNumber"}
     assert run(["console", "2", "-d", "bank", "--json"]) == 2
     assert run(["console", "1", "-d", "bank", "--exec", "1"]) == 1
-    assert "quorumkit node start node1 -d bank" in capsys.readouterr().err
+    assert f"quorumkit node start node1 -d {Path.cwd()}/bank" in capsys.readouterr().err
     assert run(["console", "-d", "bank"]) == 2
 
 
@@ -298,8 +302,8 @@ def test_nodes_with_own_keys_have_none_before_the_first_start(platform: FakePlat
     words = ["init", "other", "-n", "2", "--runtime", "compose", "--no-shared-data"]
     assert printed(capsys, *words).splitlines() == [
         "other: 2 nodes, which create their own keys when they start, in other",
-        "start it: quorumkit up other",
-        "or with Compose alone: quorumkit image build --dir other, then docker compose up -d in other",
+        f"start it: quorumkit up -d {Path.cwd()}/other",
+        f"or with Compose alone: quorumkit image build --dir {Path.cwd()}/other, then docker compose up -d in other",
     ]
     answer = json.loads(printed(capsys, *words, "--json"))
     assert answer == {"network": "other", "directory": str(Path("other").absolute()), "nodes": []}

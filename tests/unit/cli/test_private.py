@@ -87,7 +87,7 @@ def test_list_marks_the_contracts_of_verify(bank: FakeParties, command: Command)
     bank.nodes["node1"].answers["eth_getStorageAt"] = refusal("the node is behind")
     assert rows(command("list")) == [
         [own, "node1, node2", "active"],
-        [probe, "node1, node2", "active", "created by quorumkit verify"],
+        [probe, "node1, node2", "active", "created by `verify`"],
     ]
     assert [each["label"] for each in command("list --json").json["contracts"]] == [None, "verify"]
     assert [each["label"] for each in command("list node1 --json").json["contracts"]] == [None, None]

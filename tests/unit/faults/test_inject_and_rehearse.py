@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncGenerator
 from dataclasses import replace
 from pathlib import Path
@@ -383,7 +384,7 @@ def printed(capsys: pytest.CaptureFixture[str], *words: str, code: int = 0) -> s
 
 
 def test_pause_and_heal_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
-    assert printed(capsys, "fault", "pause", "2") == "node2: paused, until `quorumkit fault heal`\n"
+    assert printed(capsys, "fault", "pause", "2").startswith("node2: paused, until `quorumkit fault heal -d /")
     assert printed(capsys, "fault", "heal") == "healed: node2 (pause)\n"
     assert printed(capsys, "fault", "heal") == "no active faults\n"
 
@@ -494,13 +495,13 @@ def test_check_reports_a_fork(commanded: NodePrograms, capsys: pytest.CaptureFix
 def test_rehearse_reports_success(commanded: NodePrograms, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     page = tmp_path / "rehearsal.html"
     lines = printed(capsys, "rehearse", "--rounds", "2", "--seed", "1", "--html", str(page)).splitlines()
-    assert lines[0].endswith(": quorumkit rehearse --seed 1 --rounds 2")
+    assert re.search(r": quorumkit rehearse --seed 1 -d /\S+ --rounds 2$", lines[0])
     assert ": recovered after " in lines[1]
     assert lines[-2].startswith("passed 2 rounds, up to block 20, with ")
     assert lines[-1] == f"report: {page}"
     written = page.read_text(encoding="utf-8")
     assert "Nothing was lost: all checks passed after each round" in written
-    assert "<code>quorumkit rehearse --seed 1 --rounds 2</code>" in written
+    assert re.search(r"<code>quorumkit rehearse --seed 1 -d /\S+ --rounds 2</code>", written)
     assert "http" not in written
     assert "<script" not in written
     assert json.loads(printed(capsys, "rehearse", "--rounds", "1", "--json"))["ok"] is True
@@ -516,4 +517,4 @@ def test_rehearse_reports_the_failed_round(
     lines = printed(capsys, "rehearse", "--seed", "1", "--html", str(page), code=1).splitlines()
     assert "transactions: " in lines[1]
     assert "Round 1 failed" in page.read_text(encoding="utf-8")
-    assert lines[2].endswith("quorumkit rehearse --seed 1 --rounds 1")
+    assert re.search(r"quorumkit rehearse --seed 1 -d /\S+ --rounds 1$", lines[2])

@@ -48,7 +48,7 @@ def test_named_nodes_count_once_and_none_means_all(nodes: OpenNetwork) -> None:
 
 def test_command_for_all_nodes_says_why_a_member_cannot_run_it(nodes: OpenNetwork, member: OpenNetwork) -> None:
     nodes.require_all("rehearse", "it stops them")
-    with pytest.raises(UsageError, match="`quorumkit rehearse` needs all nodes of a network, as it stops them"):
+    with pytest.raises(UsageError, match="`rehearse` needs all nodes of a network, as it stops them"):
         member.require_all("rehearse", "it stops them")
 
 

@@ -58,7 +58,7 @@ def test_silent_failure_gives_the_exit_code_and_the_log(program: NodeProgram, sc
 
 def test_second_start_is_refused_while_the_first_lasts(program: NodeProgram, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_program, "CONTROL_TIMEOUT", 0.01)
-    refusal = pytest.raises(NodeError, match="another quorumkit command is starting or stopping")
+    refusal = pytest.raises(NodeError, match="another command is starting or stopping")
     with FileLock(program.state / "start.lock"), refusal, program.starting_or_stopping():
         pass
 

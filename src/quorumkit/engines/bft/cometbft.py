@@ -389,7 +389,7 @@ class Progress:
         if state.height == 1 and (blocks := await self._blocks_of_geth()):
             return (
                 f"CometBFT's database is lost, and no running node has it, but geth still has {blocks} blocks: start a"
-                " node that has cometbft/data, or restore a backup (quorumkit restore)"
+                " node that has cometbft/data, or restore a backup (quorumkit restore FILE DIR)"
             )
         answer = await self._comet.call("validators", per_page=VALIDATORS_PER_PAGE)
         with expecting("CometBFT: validators"):

@@ -61,7 +61,7 @@ def add_recoveries(directory: Path, new: Sequence[Recovery]) -> None:
             if not KEYS.is_proven(seat.key, recovery.message, recovery.signatures.get(seat.account, "")):
                 raise UsageError(
                     f"the recovery lacks a valid signature of {seat}",
-                    hint="each surviving validator runs `quorumkit recover sign`, and nobody edits the file",
+                    hint="each surviving validator runs `recover sign`, and nobody edits the file",
                 )
         known.append(recovery)
     write_atomic(directory / RECOVERIES, to_json({"recoveries": [each.to_json() for each in known]}))

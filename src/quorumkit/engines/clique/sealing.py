@@ -47,7 +47,8 @@ LOST_CHAIN_TIMEOUT = 10.0
 
 _ALL_LOST = (
     "the chain is lost, and no connected node has any blocks: start a node that has the chain, or restore a"
-    f" backup (quorumkit restore); to start a new chain instead, remove {CHAIN_LOST} from every node's directory"
+    f" backup (quorumkit restore FILE DIR); to start a new chain instead, remove {CHAIN_LOST} from every node's"
+    " directory"
 )
 
 

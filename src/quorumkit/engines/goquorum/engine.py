@@ -168,8 +168,8 @@ class GoQuorumEngine(CliqueEngine):
         if reason is None or not reason.startswith(_LACKS_ACKNOWLEDGED):
             return reason
         return (
-            "the raft log lacks acknowledged entries, as after a full disk (`quorumkit members allow` adds the "
-            f"node again; if it was a validator, `quorumkit validators add` then restores its vote): {reason}"
+            "the raft log lacks acknowledged entries, as after a full disk (`members allow` adds the "
+            f"node again; if it was a validator, `validators add` then restores its vote): {reason}"
         )
 
     def processes(self, binary: Binary, record: NodeRecord) -> list[ProcessSpec]:

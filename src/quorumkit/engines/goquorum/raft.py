@@ -59,7 +59,7 @@ _RAFT_WITHOUT_LEADER = ("no leader",)  # raft/handler.go, errNoLeaderElected
 _NOT_IN_CLUSTER = ("not part of raft cluster",)  # raft/api.go, checkIfNodeInCluster
 """GoQuorum's error messages. Their JSON-RPC code is that of most errors."""
 
-_REMOVED = "the node was removed from the raft cluster (quorumkit members allow)"
+_REMOVED = "the node was removed from the raft cluster (quorumkit members allow NODE)"
 
 
 async def raft_status(rpc: Rpc, key: str, *, joining_time: float = _JOINING_TIME) -> ConsensusStatus:

@@ -351,7 +351,7 @@ async def _look_up_key(network: OpenNetwork, api_key: str | None) -> dict[str, A
 
 
 def _unknown_key(network: OpenNetwork, name: str, holders: Sequence[str]) -> UsageError:
-    add = f"add a key: quorumkit api-key add NAME --node {name}{network.directory.as_option}"
+    add = f"add a key: quorumkit api-key add NAME --node {name}"
     return UsageError(
         f"{name} does not know the API key from --api-key or QUORUMKIT_API_KEY",
         hint=f"it is a key of {', '.join(holders)}: use --node {holders[0]}, or {add}" if holders else add,
@@ -387,7 +387,7 @@ async def _private_connection(
     if not node.started:
         raise NotRunningError(
             f"{node.name} is {node.state}, and only a running node knows the chain id of a private URL",
-            hint=f"start the network: quorumkit up{network.directory.as_argument}",
+            hint="start the network: quorumkit up",
         )
     async with await network.connect(network.plan.node(node.ordinal)) as rpc:
         try:
@@ -398,7 +398,7 @@ async def _private_connection(
             if error.code == _NO_SUCH_METHOD:
                 raise UsageError(
                     f"{node.name} runs a release without private URLs",
-                    hint=f"restart it: quorumkit up --restart{network.directory.as_argument}",
+                    hint="restart it: quorumkit up --restart",
                 ) from None
             raise
     with expecting(f"{node.name}: quorumkit_privateGroup"):
@@ -439,7 +439,7 @@ def console_command(network: OpenNetwork, node: Node, *, execute: str | None) ->
         )
     if status.state in WITHOUT_CLIENT:
         why = f" ({status.error})" if status.error else ""
-        start = f"start it: quorumkit node start {node.name}{network.directory.as_option}"
+        start = f"start it: quorumkit node start {node.name}"
         raise NotRunningError(
             f"{node.name} is {status.state}, so its client has no console{why}",
             hint=start if status.state == "stopped" else None,

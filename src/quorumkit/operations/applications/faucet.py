@@ -78,8 +78,7 @@ async def send_ether(network: OpenNetwork, to: str, wei: int, timeout: float = T
             if sent is None:
                 raise NodeError(
                     f"no account of {network.spec.name} holds {format_ether(wei)} and enough for gas",
-                    hint=f"send less: quorumkit accounts{network.directory.as_option} shows the balances of developer "
-                    "accounts",
+                    hint="send less: `quorumkit accounts` shows the balances of developer accounts",
                 )
             sender, whose, transaction = sent
             try:
@@ -88,8 +87,7 @@ async def send_ether(network: OpenNetwork, to: str, wei: int, timeout: float = T
             except TimeoutError:
                 raise WaitTimeoutError(
                     f"{transaction} was sent, but is not in a block after {timeout:g} s",
-                    hint=f"blocks may have stopped: see quorumkit status{network.directory.as_argument}. Do not send "
-                    "it again before blocks continue",
+                    hint="blocks may have stopped: see quorumkit status. Do not send it again before blocks continue",
                 ) from None
             balance = int(await rpc.call("eth_getBalance", to, hex(block)), 16)
     return FaucetPayment(to, wei, sender, whose, transaction, block, balance)

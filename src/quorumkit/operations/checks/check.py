@@ -452,7 +452,7 @@ async def private_blocked(clients: Connections) -> list[Violation]:
         return []
     departed = dict.fromkeys(party for each in blocked for party in each.parties if party.membership != "member")
     text = (
-        f"{counted(blocked)} blocked by {listed(departed)}: allow the party again, or use `quorumkit private "
+        f"{counted(blocked)} blocked by {listed(departed)}: allow the party again, or use `private "
         "remove-party` or `replace-party`"
     )
     return [Violation("private", text, tuple(dict.fromkeys(name for each in blocked for name in each.nodes)))]

@@ -70,17 +70,17 @@ async def _validators(nodes: OpenNetwork, witness: str) -> Finding:
                 sorted(overview.name_of(one) for one in overview.chain.addresses if not overview.runs(one))
             )
             text = f"{seats}; not signing: {absent}"
-            return Finding("validators", "note", text, f"start or replace them: quorumkit validators{nodes.option}")
+            return Finding("validators", "note", text, "start or replace them: quorumkit validators")
         if seats.spare:
             return Finding("validators", "ok", f"{count}, of which {seats.spare} may fail")
-        advice = f"have at least four: quorumkit validators add NODE{nodes.option}"
+        advice = "have at least four: quorumkit validators add NODE"
         return Finding("validators", "note", f"{count}, so blocks stop if one fails", advice)
     return _unknown("validators", nodes, witness)
 
 
 def _unknown(subject: str, nodes: OpenNetwork, witness: str) -> Finding:
     text = f"not checked, as {nodes.label(witness)} does not answer"
-    return Finding(subject, "note", text, f"see quorumkit status{nodes.option}")
+    return Finding(subject, "note", text, "see quorumkit status")
 
 
 def _members(spec: NetworkSpec) -> Finding:
@@ -124,10 +124,10 @@ async def _roles(nodes: OpenNetwork, witness: str) -> Finding:
     with contextlib.suppress(QuorumkitError):
         rules = await nodes.at(witness).rules()
         if not rules.has_permissions:
-            advice = f"quorumkit permissions enable{nodes.option}"
+            advice = "quorumkit permissions enable"
             return Finding("roles", "note", "every account may send transactions and deploy contracts", advice)
         if len(rules.admins) < 2:
-            advice = f"add a second: quorumkit permissions grant ACCOUNT --role admin{nodes.option}"
+            advice = "add a second: quorumkit permissions grant ACCOUNT --role admin"
             return Finding("roles", "note", "permissions are on, but depend on one admin's key", advice)
         return Finding("roles", "ok", f"permissions are on, with {len(rules.admins)} admins")
     return _unknown("roles", nodes, witness)
@@ -162,7 +162,7 @@ async def _history(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[F
             text = f"{nodes.label(name)} lacks {what} before block {int(has['firstBlock'], 16)}, and {effect}"
             if alike := [nodes.label(each) for each, its in found.answers.items() if each != name and its == has]:
                 text += f"; the same holds for {', '.join(alike)}"
-            option = (f" --node {nodes.label(name)}" if has["public"] else "") + nodes.option
+            option = f" --node {nodes.label(name)}" if has["public"] else ""
             other = f"set rpc.missing_history to {'empty' if has['refuses'] else 'refuse'}"
             advice = f"run quorumkit history add FILE{option}, or {other}: docs/how-to/leave-goquorum.md"
             return [Finding("history", "note", text, advice)]
@@ -186,7 +186,7 @@ def _tls(spec: NetworkSpec) -> Finding:
 
 
 def _backups(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> Finding:
-    advice = f"set `backup` in the spec, or make one every day: quorumkit backup --output DIR{nodes.option}"
+    advice = "set `backup` in the spec, or make one every day: quorumkit backup --output DIR"
     made = min(status.last_backup or 0 for status in statuses)
     with contextlib.suppress(FileNotFoundError):
         made = max(made, nodes.directory.last_backup.stat().st_mtime)

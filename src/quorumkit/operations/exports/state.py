@@ -114,9 +114,7 @@ def read_header(path: Path) -> StateHeader:
             int(fields["chain_id"]), int(fields["block"]), str(fields["block_hash"]), str(fields["state_root"])
         )
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
-        raise CorruptFileError(
-            f"{path}: not the state of a network", hint="`quorumkit export state` writes one"
-        ) from None
+        raise CorruptFileError(f"{path}: not the state of a network", hint="`export state` writes one") from None
 
 
 def read_rows(path: Path) -> Iterator[Row]:
@@ -360,7 +358,7 @@ def _changed(one: Row | None, other: Row | None, name: str) -> _Values | None:
     return None if values[0] == values[1] else values
 
 
-# The state of a network in a file: `quorumkit export state`.
+# The state of a network in a file: `export state`.
 
 
 Form = Literal["state", "alloc"]

@@ -57,7 +57,7 @@ async def enable(
             if role not in state.roles.get(account, ()):
                 raise UsageError(
                     f"account permissions are on already, and {account} lacks the role {role}",
-                    hint=f"quorumkit permissions grant {account} --role {role}{nodes.option}",
+                    hint=f"quorumkit permissions grant {account} --role {role}",
                 )
         return Outcome(state)
     default_admins, default_accounts = first_lists(nodes, state, developers)
@@ -200,7 +200,7 @@ def _ask_validator(nodes: Nodes, state: RulesState, step: RoleStep) -> str:
     labels = labels_by_account(nodes)
     who = next((f"{labels[each]} or another" for each in state.validators if each in labels), "a")
     command = f"permissions {'grant' if step.grant else 'revoke'} {' '.join(step.accounts)} --role admin"
-    return f"ask {who} validator to run `quorumkit {command}`"
+    return f"ask {who} validator to run `{command}`"
 
 
 def _ask_admin(nodes: Nodes, state: RulesState, action: str, accounts: Sequence[str], roles: Sequence[str]) -> str:
@@ -208,7 +208,7 @@ def _ask_admin(nodes: Nodes, state: RulesState, action: str, accounts: Sequence[
     role = roles[-1] if action == "grant" else roles[0]  # `deploy` includes `send`, and goes with it
     labels = labels_by_account(nodes)
     if member := next((labels[each] for each in state.admins if each in labels), None):
-        return f"ask {member} to run `quorumkit permissions {action} {' '.join(accounts)} --role {role}`"
+        return f"ask {member} to run `permissions {action} {' '.join(accounts)} --role {role}`"
     return f"ask {state.admins[0]} to call {action} for the role {role} on the contract {state.address}"
 
 
@@ -231,7 +231,7 @@ async def _as_admin(
         raise NodeError(
             f"only an admin can {action} roles, and no running node here is one",
             hint=f"{_ask_admin(nodes, state, action, changing, roles)}; or vote for a node: quorumkit permissions "
-            f"grant {nodes.label(next(iter(states)))} --role admin{nodes.option}",
+            f"grant {nodes.label(next(iter(states)))} --role admin",
         )
     await rules_at(nodes, admin, state.block)
     for start in range(0, len(changing), _BATCH_SIZE):

@@ -68,7 +68,7 @@ async def rules_of_each(nodes: Nodes) -> Answers[RulesState]:
     if not found.answers:
         raise NotRunningError(
             f"no node reports the rules: {next(iter(found.reasons.values()), 'the other nodes deny this one')}",
-            hint=f"see `quorumkit status{nodes.option}`; `quorumkit up` starts stopped nodes"
+            hint="see `quorumkit status`; `quorumkit up` starts stopped nodes"
             if found.errors
             else "start the network with this release: quorumkit up --restart",
         )

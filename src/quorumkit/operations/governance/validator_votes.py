@@ -135,8 +135,8 @@ async def _vote_on(nodes: Nodes, motion: ValidatorMotion, progress: Progress, *,
         raise WaitTimeoutError(
             f"{name}: not voted {'in' if admits else 'out'} after {timeout:g} s; a change needs {decision.needed} "
             f"votes, and has {len(decision.approved)}",
-            hint=f"the vote stays open: other operators run `quorumkit votes approve {motion.id}`, and "
-            f"`quorumkit votes decline {motion.id}{nodes.option}` withdraws yours",
+            hint=f"the vote stays open: other operators run `votes approve {motion.id}`, and "
+            f"`quorumkit votes decline {motion.id}` withdraws yours",
         ) from None
     except (asyncio.CancelledError, QuorumkitError) as error:
         progress(f"{'failed' if isinstance(error, QuorumkitError) else 'interrupted'}: withdrawing the votes")

@@ -303,7 +303,7 @@ def candidate_of(nodes: Nodes, text: str, *, admits: bool) -> Candidate:
         if member is None and admits:
             raise UsageError(
                 f"{text}: not a node of {nodes.spec.name} that is known here",
-                hint="name a running node; `quorumkit node vote` takes any address and key",
+                hint="name a running node; `node vote` takes any address and key",
             )
         if member is None:
             owners = (old_account(each.label) for each in nodes.members if address in old_addresses(nodes, each))
@@ -318,7 +318,7 @@ def candidate_of(nodes: Nodes, text: str, *, admits: bool) -> Candidate:
     if admits and member.denied:
         raise UsageError(
             f"{member.label} is denied: no other node would receive its votes",
-            hint=f"quorumkit members allow {member.label}{nodes.option}",
+            hint=f"quorumkit members allow {member.label}",
         )
     return Candidate(member.name, address_of(nodes, member), dict(member.identity.further_keys), member.alias)
 

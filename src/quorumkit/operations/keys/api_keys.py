@@ -71,7 +71,7 @@ async def add_key(
     if holders := [*map(nodes.label, _holders(found, name))]:
         raise UsageError(
             f"{holders[0]} has a key named {name}, which cannot be shown again",
-            hint=f"choose another name, or run: quorumkit api-key remove {name} --node {holders[0]}{nodes.option}",
+            hint=f"choose another name, or run: quorumkit api-key remove {name} --node {holders[0]}",
         )
     secret, sha256 = new_secret()
     key = ApiKey(name, sha256, rights, rate, datetime.now(UTC).isoformat(timespec="seconds"))

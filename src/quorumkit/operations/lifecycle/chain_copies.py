@@ -89,7 +89,7 @@ def check_copy(copy: Path, genesis: str) -> None:
         UsageError: it has not.
     """
     if not (marker := copy / GENESIS_MARKER).is_file():
-        raise UsageError(f"{copy}: not a copy of a chain", hint="a member makes one with `quorumkit export chain`")
+        raise UsageError(f"{copy}: not a copy of a chain", hint="a member makes one with `export chain`")
     if marker.read_bytes().strip() != genesis.encode():
         raise UsageError(f"{copy}: the chain of another network", hint="ask a member of this network for a copy")
 

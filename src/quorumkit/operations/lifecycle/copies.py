@@ -11,6 +11,7 @@ import os
 from pathlib import Path
 
 from quorumkit.errors import NodeError, QuorumkitError
+from quorumkit.model.advice import quoted
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import directory_at
 from quorumkit.platforms.copies import copies_among
@@ -37,7 +38,8 @@ def reserve_start(directory: NetworkDirectory) -> None:
         if _is_alive(starting[copy]) or asyncio.run(_is_running(copy)):
             raise NodeError(
                 f"{directory.path}: has the same keys as {copy}, which is running",
-                hint=f"stop it first: quorumkit down {copy}; or create a new network: quorumkit init ANOTHER_DIR",
+                hint=f"stop it first: quorumkit down -d {quoted(copy)}; "
+                "or create a new network: quorumkit init ANOTHER_DIR",
             )
 
 

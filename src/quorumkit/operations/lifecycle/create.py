@@ -72,7 +72,7 @@ def check_runtime(network: OpenNetwork) -> None:
     if runs:
         raise UsageError(
             f"runtime: {spec.name} still runs with runtime {before.runtime}",
-            hint=f"stop it first: quorumkit down{directory.as_argument}",
+            hint="stop it first: quorumkit down",
         )
 
 
@@ -121,7 +121,7 @@ def write_before_start(network: OpenNetwork, progress: Progress) -> None:
     if network.spec.runtime == "process" and not network.spec.member:  # a founder edits its spec before the start
         raise UsageError(
             "with exchanged identities there is nothing to prepare: each node generates its own keys",
-            hint=f"quorumkit up --exchange {network.directory.path}, with your other options",
+            hint="quorumkit up --exchange, with your other options",
         )
     write_start_files(network)
 
@@ -241,12 +241,13 @@ def _check_lost(
     """Refuses to create new keys for a lost node, unless it is the node `replaced`."""
     lost = lost_nodes(directory, spec, replaced=replaced)
     if lost := [name for name in lost if _is_in_genesis(spec, name) or not only_validators]:
-        way = "remove the node: quorumkit node remove" if replaced else "replace the node: quorumkit node replace"
+        change = "remove" if replaced else "replace"
+        way = f"{change} the node: quorumkit node {change} {lost[0]}"
         is_validator = _is_in_genesis(spec, lost[0])
         reason = "the genesis names the validator's account" if is_validator else "its peers accept only its old keys"
         raise CorruptFileError(
             f"{directory.nodes}: {', '.join(lost)} {'is' if len(lost) == 1 else 'are'} gone, and {reason}",
-            hint=f"restore the directory from a backup, or {way} {lost[0]}{directory.as_option}",
+            hint=f"restore the directory from a backup, or {way}",
         )
 
 

@@ -152,7 +152,7 @@ def _come_back(
         raise UsageError(
             f"the invitation is for the existing node of {invitation.name}, and {directory.path} has none",
             hint="name the member's directory, or restore its backup first; without either, "
-            "ask a validator for `quorumkit members invite NAME --replace`",
+            "ask a validator for `members invite NAME --replace`",
         )
     spec = directory.read_spec()
     if spec.member is None or spec.member.name != invitation.name:

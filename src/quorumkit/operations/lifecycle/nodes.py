@@ -57,7 +57,7 @@ async def wait_until_started(network: Nodes, names: Sequence[str], progress: Pro
     is_decided = await network.until(are_decided, timeout=SYNC_TIMEOUT)
     if late:
         problems = "; ".join(f"{network.label(each.name)} did not start: {each.error or each.state}" for each in late)
-        hint = f"see `quorumkit logs {network.label(late[0].name)}{network.option}`"
+        hint = f"see `quorumkit logs {network.label(late[0].name)}`"
         raise (NodeError if is_decided else WaitTimeoutError)(problems, hint=hint)
     await network.until(
         lambda statuses: not any(each.opening for each in statuses if each.name in names), timeout=_OPENING_TIMEOUT

@@ -91,7 +91,7 @@ def _for_founder(fields: Mapping[str, Any]) -> Mapping[str, Any]:
     if fields.get("nodes.validators") not in (None, 1) or fields.get("nodes.observers"):
         raise UsageError(
             "--member: a member founds the network with its own node alone",
-            hint="use -n 1, and then bring in the others with `quorumkit members invite`",
+            hint="use -n 1, and then bring in the others with `members invite`",
         )
     if fields.get("runtime") == "kubernetes":
         raise UsageError(

@@ -242,7 +242,7 @@ class Rolling:
                 raise NodeError(
                     f"{network.label(name)} cannot be restarted now: {', '.join(labels)} not in sync, so blocks "
                     "would stop",
-                    hint=f"see `quorumkit {command}{network.option}`; run the same command again to continue",
+                    hint=f"see `quorumkit {command}`; run the same command again to continue",
                 )
             await asyncio.sleep(min(_POLL, self._timeout))
             others = (await load_seats(network)).stopping([name])

@@ -144,7 +144,7 @@ def _new_keys_note(network: OpenNetwork, name: str) -> str:
     note = f"{name}: its directory was gone, so it has new keys and a new account"
     if network.spec.transaction_manager is None:
         return note
-    return f"{note}; if it had private contracts, run: quorumkit node replace {name}{network.directory.as_option}"
+    return f"{note}; if it had private contracts, run: quorumkit node replace {name}"
 
 
 def _has_blocks(directory: NetworkDirectory, spec: NetworkSpec) -> bool:
@@ -159,7 +159,7 @@ def undenied_pods(directory: NetworkDirectory, spec: NetworkSpec, statuses: Sequ
     denied = {*map(node_name, spec.nodes.denied)} if spec.runtime == "kubernetes" else set()
     return [
         f"{status.name} is in nodes.denied, but still has peers, as pods do not read that field: "
-        f"quorumkit members deny {status.name}{directory.as_option}"
+        f"quorumkit members deny {status.name}"
         for status in statuses
         if status.name in denied and status.peers
     ]
@@ -172,11 +172,11 @@ def outdated_nodes(directory: NetworkDirectory, spec: NetworkSpec, statuses: Seq
     if not others:
         chosen = client_of(spec).cometbft
         names = ", ".join(status.name for status in statuses if status.build and status.build.cometbft != chosen)
-        return [f"{names}: engine.cometbft has changed: quorumkit upgrade{directory.as_argument}"] if names else []
+        return [f"{names}: engine.cometbft has changed: quorumkit upgrade"] if names else []
     versions = " and ".join(sorted(set(others.values())))
     return [
         f"{', '.join(others)}: still {spec.engine.kind} {versions}, but {SPEC_NAME} says {spec.engine.version}: "
-        f"quorumkit upgrade{directory.as_argument}"
+        f"quorumkit upgrade"
     ]
 
 
@@ -187,7 +187,7 @@ def _outdated_images(network: OpenNetwork) -> list[str]:
 
     platform = network.platform
     names = asyncio.run(platform.with_other_image()) if isinstance(platform, ComposePlatform) else []
-    command = f"quorumkit upgrade{network.directory.as_argument}"
+    command = "quorumkit upgrade"
     return (
         [f"{', '.join(sorted(names))}: still the previous image; to change one node at a time: {command}"]
         if names
@@ -228,7 +228,7 @@ async def _complete(
             if restart:
                 raise NodeError(
                     f"the network runs, but could not be verified: {restart}",
-                    hint=f"quorumkit up --verify --restart{network.directory.as_argument}",
+                    hint="quorumkit up --verify --restart",
                 ) from error
             raise
     finally:

@@ -229,7 +229,7 @@ def _within_reach(plan: _Plan, wanted: ClientBuild) -> ClientBuild:
     if wanted.cometbft:
         raise UsageError(
             "engine.cometbft: the node program is of another Quorumkit",
-            hint=f"run `quorumkit up --restart{plan.directory.as_argument}` first",
+            hint="run `quorumkit up --restart` first",
         )
     return replace(wanted, cometbft_digests={})
 
@@ -237,7 +237,7 @@ def _within_reach(plan: _Plan, wanted: ClientBuild) -> ClientBuild:
 def _with_notes(plan: _Plan, result: UpgradeResult, versions: Versions | None) -> UpgradeResult:
     spec, notes = plan.spec, []
     if plan.keeps_other_release:
-        notes.append(f"the nodes keep their Quorumkit until `quorumkit up --restart{plan.directory.as_argument}`")
+        notes.append("the nodes keep their Quorumkit until `quorumkit up --restart`")
     if versions and (version := versions.next_switch) and versions.has(version):
         notes.append(f"CometBFT {version} is installed, and runs once all members have it: see `quorumkit status`")
     support, own = spec.engine_profile.private_transactions, spec.engine_profile.default_version
@@ -368,15 +368,14 @@ def _roll(
             raise
         builds = asyncio.run(plan.network.builds())
         new = [name for name, build in builds.items() if build.is_same(wanted)]
-        option = plan.directory.as_argument
         if not new:
             _write_files(open_nodes(plan.directory, plan.before), progress)
             raise NodeError(f"{error.message}; nothing else was changed", hint=error.hint) from None
         old = next(build for build in builds.values() if not build.is_same(wanted))
         raise NodeError(
             f"{error.message}; {', '.join(new)} {'run' if len(new) > 1 else 'runs'} the new client",
-            hint=f"to continue: quorumkit upgrade{option}; "
-            f"to revert: quorumkit upgrade{_option_for(plan, old)}{_cometbft_option(old, wanted)}{option}",
+            hint=f"to continue: quorumkit upgrade; "
+            f"to revert: quorumkit upgrade{_option_for(plan, old)}{_cometbft_option(old, wanted)}",
         ) from None
     return replace(outcome, stood_still=rolling.stood_still)
 
@@ -448,4 +447,4 @@ def _alone(directory: NetworkDirectory) -> Iterator[None]:
         with FileLock(private_directory(directory.state) / "upgrade.lock", timeout=0, mode=SECRET_MODE):
             yield
     except Timeout:
-        raise NodeError(f"{directory.path}: another quorumkit upgrade is under way", hint="wait for it") from None
+        raise NodeError(f"{directory.path}: another upgrade is under way", hint="wait for it") from None

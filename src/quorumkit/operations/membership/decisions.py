@@ -213,10 +213,10 @@ class _Finder:
         if decision := in_effect(name, nodes, self._overview, self._state, private):
             return decision
         if self.unread:
-            raise NodeError(self.unread[0], hint=f"see `quorumkit status{nodes.option}`, and repeat the command")
+            raise NodeError(self.unread[0], hint="see `quorumkit status`, and repeat the command")
         raise UsageError(
             f"no open decision has the id {name!r}; it may have ended, or expired",
-            hint=f"see the open decisions: quorumkit votes{nodes.option}",
+            hint="see the open decisions: quorumkit votes",
         )
 
     async def _read(self, what: str, ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> dict[str, T]:
@@ -337,7 +337,7 @@ class _Finder:
         if collected.is_early:
             self._leave(
                 f"{label}'s old keys still have a seat, roles or private contracts; once {label} is in sync, "
-                f"`quorumkit votes{self._nodes.option}` offers to pass them on"
+                f"`quorumkit votes` offers to pass them on"
             )
         self._report(label, collected.roles_left, collected.parties)
 

@@ -94,7 +94,7 @@ async def check_expulsion(network: OpenNetwork, name: str, *, force: bool, notif
     if roles := roles_of(state, [account]):
         notify(describe_loss(network, label, ", ".join(roles), state.heir_of([account, *state.expelled.values()])))
     affected = await affected_contracts(network, member.name)
-    affected.announce("remove", network.option, notify)
+    affected.announce("remove", notify)
     if reason := affected.removal_obstacle(()):
         notify(f"a private contract will take no transactions until its parties are changed, as {reason}")
     if network.spec.identities == "exchanged" and await admission_of(network) == "secret":
@@ -106,7 +106,7 @@ def empty_seat(label: str) -> str:
     """Describes what happens to one of exactly four validators."""
     return (
         f"{label}'s seat as a validator stays empty, as there are never fewer than four: no other validator may fail "
-        "until you add one with `quorumkit validators add`, and the nodes then remove that seat by themselves"
+        "until you add one with `quorumkit validators add NAME`, and the nodes then remove that seat by themselves"
     )
 
 

@@ -104,7 +104,7 @@ async def check_approval(network: OpenNetwork, name: str) -> None:
         return
     statuses = {status.name: status for status in await network.look()}
     if all(status.state == "stopped" for each, status in statuses.items() if each != name):
-        raise NotRunningError("no other node runs", hint=f"start the network: quorumkit up{directory.as_argument}")
+        raise NotRunningError("no other node runs", hint="start the network: quorumkit up")
     try:
         overview = await load_validators(network, blocks=WITNESSED)
         recorded = candidate_of(network, name, admits=False).address
@@ -132,7 +132,7 @@ async def approve_identity(
         QuorumkitError: the others refuse (the first node's error); or see `change_validators`.
         WaitTimeoutError: the new node is not in sync in time.
     """
-    start = f"quorumkit up{network.directory.as_argument}"
+    start = "quorumkit up"
     collected = await collect(
         partial(ask_to_sign, network, name, enode_key), nodes_to_ask(network.spec, name), start=start
     )
@@ -273,7 +273,7 @@ def outcome(collected: Collected, label: Callable[[str], str] = str) -> str:
     # The replaced node counts as a validator, but its old key is lost.
     others = ", ".join(label(each) for each in answer["missing"] if each != answer["name"])
     left = (
-        f"of {others} have signed: their operators run this command too, or answer `quorumkit votes`"
+        f"of {others} have signed: their operators run this command too, or answer `votes`"
         if others
         else "have signed, but no validator is left to sign"
     )

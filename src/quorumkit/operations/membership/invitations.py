@@ -56,14 +56,14 @@ async def revoke_invitations(nodes: Nodes, which: str) -> list[Facts]:
     if not matching:
         raise UsageError(
             f"no invitation {which!r} was issued here",
-            hint=f"only its issuer can revoke it; yours are in `quorumkit members invitations{nodes.option}`",
+            hint="only its issuer can revoke it; yours are in `quorumkit members invitations`",
         )
     if revoked := [each for each in matching if each["state"] == "revoked" or each.get("revoked")]:
         return revoked
     name = matching[0]["name"]
     raise NodeError(
         f"{name} has used its invitation already",
-        hint=f"the validators can shut it out: quorumkit members expel {name}{nodes.option}",
+        hint=f"the validators can shut it out: quorumkit members expel {name}",
     )
 
 
@@ -80,7 +80,7 @@ def _check_network(nodes: Nodes) -> None:
     if nodes.spec.identities != "exchanged":
         raise UsageError(
             f"{nodes.spec.name}: one command has created all its keys, so other organisations cannot join it",
-            hint="found a network for several organisations: quorumkit up DIR --member NAME --host ADDRESS",
+            hint="found a network for several organisations: quorumkit up -d DIR --member NAME --host ADDRESS",
         )
 
 

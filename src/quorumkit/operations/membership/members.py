@@ -115,7 +115,7 @@ async def check_new_names(directory: NetworkDirectory, names: Sequence[str]) -> 
             way = f"node replace {name}" if name in node_names(spec) else f"private remove-party {name} --all"
             raise NodeError(
                 f"the new node would be {name}, but an earlier {name} is still a party of {addresses[0]}",
-                hint=f"quorumkit {way}{directory.as_option}",
+                hint=f"quorumkit {way}",
             )
 
 
@@ -123,7 +123,7 @@ async def _check_not_invited(network: OpenNetwork, names: Sequence[str]) -> None
     """Raises the `UsageError` of `check_new_names`. Such a directory cannot skip a number."""
     aliases = {member.name: member.alias for member in network.members if member.alias}
     aliases |= {name: alias for status in await network.status() for name, alias in status.aliases.items()}
-    hint = f"run `quorumkit members invite NAME{network.option}`, and `quorumkit join` in a new directory"
+    hint = "run `quorumkit members invite NAME`, and `join` in a new directory"
     if taken := next((name for name in names if name in aliases), None):
         raise UsageError(f"the new node would be {taken}, but {aliases[taken]} has joined with that number", hint=hint)
     if network.spec.admission == "invitation":
@@ -227,10 +227,10 @@ async def _take_out(
     if not force and (reason := affected.removal_obstacle(failed)):
         raise NodeError(
             f"{name} is not removed: {reason}",
-            hint=f"see `quorumkit private list{directory.as_option}`; with --force the contract takes no transactions "
+            hint="see `quorumkit private list`; with --force the contract takes no transactions "
             "until its parties are changed",
         )
-    affected.announce("remove", directory.as_option, notify)
+    affected.announce("remove", notify)
     old = {network.member(name).identity.account.lower(), *([candidate.address] if candidate else [])}
     roles_left = None
     if note := await describe_handover(network, name, replaced=False):
@@ -255,9 +255,7 @@ def _check_removable(directory: NetworkDirectory, spec: NetworkSpec, name: str) 
     """
     names = node_names(spec)
     if len(names) == 1:
-        raise UsageError(
-            f"{name} is the last node", hint=f"remove the network: quorumkit destroy{directory.as_argument}"
-        )
+        raise UsageError(f"{name} is the last node", hint="remove the network: quorumkit destroy")
     if name in open_nodes(directory, spec).always_for:
         raise UsageError(
             f"{name} is a party of every new private contract",
@@ -266,7 +264,7 @@ def _check_removable(directory: NetworkDirectory, spec: NetworkSpec, name: str) 
     if spec.identities == "exchanged" and (name != names[-1] or not spec.nodes.observers):
         raise UsageError(
             f"{name}: only the last observer can be removed, as these nodes identify each other by number",
-            hint=f"deny the node instead: quorumkit members deny {name}{directory.as_option}",
+            hint=f"deny the node instead: quorumkit members deny {name}",
         )
 
 
@@ -342,7 +340,7 @@ async def replace_lost(
     elif is_running:
         raise NodeError(
             f"{name} is running, so it still has its keys",
-            hint=f"to replace them anyway, stop the node first: quorumkit node stop {name}{directory.as_option}",
+            hint=f"to replace them anyway, stop the node first: quorumkit node stop {name}",
         )
     else:
         kept = str(_removed_path(directory, name)) if directory.node(name).exists() else None
@@ -350,7 +348,7 @@ async def replace_lost(
     check_not_denied(directory, spec, name)
     check_replaceable(after_start(directory, overview), name, old)
     check_change(directory, spec, replaced=name)
-    affected.announce("replace", directory.as_option, notify)
+    affected.announce("replace", notify)
     if note := await describe_handover(network, name, former, replaced=True):
         notify(note)
     if dry_run:
@@ -393,7 +391,7 @@ def check_not_denied(directory: NetworkDirectory, spec: NetworkSpec, name: str) 
     if int(name.removeprefix("node")) in spec.nodes.denied:
         raise UsageError(
             f"{name} is denied, so it could not get in sync with new keys",
-            hint=f"allow it first: quorumkit members allow {name}{directory.as_option}",
+            hint=f"allow it first: quorumkit members allow {name}",
         )
 
 

@@ -149,7 +149,7 @@ async def set_peer_access(
     if not allowed and is_validator:
         raise UsageError(
             f"{member.label} is a validator, and the others would miss its votes",
-            hint=f"vote it out first: quorumkit validators remove {member.label}{directory.as_option}",
+            hint=f"vote it out first: quorumkit validators remove {member.label}",
         )
     if not (network.controls_all and member.own):
         return await _set_as_member(network, member, allowed=allowed, dry_run=dry_run, notify=notify)
@@ -207,7 +207,7 @@ async def _set_as_member(
     if member.own:
         raise UsageError(
             f"{member.label} is the node in this directory, and only the other members can refuse it",
-            hint=f"to leave the network, stop it: quorumkit down{network.directory.as_argument}",
+            hint="to leave the network, stop it: quorumkit down",
         )
     contracts = () if allowed else await _announce_denial(network, member.name, notify)
     changed = member.denied == allowed
@@ -230,7 +230,7 @@ async def _set_as_member(
 async def _announce_denial(network: OpenNetwork, name: str, notify: Notify) -> tuple[str, ...]:
     """Tells the effects of a denial on private contracts, and returns the node's contracts."""
     affected = await affected_contracts(network, name)
-    affected.announce("deny", network.directory.as_option, notify)
+    affected.announce("deny", notify)
     if name in network.always_for:
         notify(f"no private contract can be created while {name} is denied, as transaction_manager.always_for names it")
     return affected.addresses
@@ -249,7 +249,7 @@ def _check_access_change(
         raise NodeError(f"{name} is not {'allowed' if allowed else 'denied'}: {reason}", hint=START_VALIDATORS)
     other_states = {state for each, state in overview.states.items() if each != name}
     if spec.identities == "exchanged" and other_states == {"stopped"}:
-        raise NodeError(f"{name}: no other node runs", hint=f"start them: quorumkit up{directory.as_argument}")
+        raise NodeError(f"{name}: no other node runs", hint="start them: quorumkit up")
 
 
 def _is_out(status: NodeStatus) -> bool:

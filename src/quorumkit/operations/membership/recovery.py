@@ -45,7 +45,7 @@ def read_plan(path: Path) -> Recovery:
     try:
         value = json.loads(read_text(path))
     except (ValueError, RecursionError):
-        raise CorruptFileError(f"{path}: not JSON", hint="`quorumkit recover plan` writes a plan") from None
+        raise CorruptFileError(f"{path}: not JSON", hint="`recover plan` writes a plan") from None
     match value:
         case {"recoveries": [*_, newest]}:
             value = newest
@@ -74,7 +74,7 @@ async def plan_recovery(nodes: OpenNetwork, names: Sequence[str], path: Path, pr
     await _start_survivors(nodes, progress)
     running = [status for status in await nodes.status() if status.block is not None]
     if not running:
-        raise NodeError("no node of yours runs", hint=f"start one that has survived: quorumkit up{nodes.option}")
+        raise NodeError("no node of yours runs", hint="start one that has survived: quorumkit up")
     name = max(running, key=lambda status: (status.name not in lost, status.block or 0)).name
     members = {member.identity.account.lower(): member.name for member in nodes.members}
     progress("asking the other nodes")
@@ -127,7 +127,7 @@ async def apply_recovery(nodes: OpenNetwork, recovery: Recovery, progress: Progr
     """
     _check_engine(nodes)
     if unsigned := _with_valid_signatures(nodes, recovery).unsigned:
-        hint = "each survivor runs `quorumkit recover sign` on the same file, and nobody edits it"
+        hint = "each survivor runs `recover sign` on the same file, and nobody edits it"
         raise UsageError(f"the plan lacks a valid signature of {label(nodes, unsigned)}", hint=hint)
     _check_can_leave(nodes, recovery)
     await _start_survivors(nodes, progress)
@@ -141,9 +141,7 @@ async def apply_recovery(nodes: OpenNetwork, recovery: Recovery, progress: Progr
     def continues(statuses: Sequence[NodeStatus]) -> bool:
         applied = [status for status in statuses if status.name in answers.answers]
         if failed := [status for status in applied if status.state == "failed"]:
-            raise NodeError(
-                f"{failed[0].name}: {failed[0].error}", hint=f"see quorumkit logs {failed[0].name}{nodes.option}"
-            )
+            raise NodeError(f"{failed[0].name}: {failed[0].error}", hint=f"see quorumkit logs {failed[0].name}")
         return all(status.ready and status.figures.get("height", 0) > recovery.height for status in applied)
 
     progress("waiting for the first new block")

@@ -110,7 +110,7 @@ async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen:
         return
     overview = await load_validators(nodes, blocks=WITNESSED)
     if overview.states[name] != "running":
-        hint = f"repeat the command when `quorumkit status{nodes.option}` shows that it is"
+        hint = "repeat the command when `quorumkit status` shows that it is"
         raise NodeError(f"{label} is {overview.states[name]}, and must be running", hint=hint)
     if key == "account":
         notify(f"contracts that know {label}'s old address, such as its owner, do not follow; its keystore is kept")

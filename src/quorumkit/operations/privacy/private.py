@@ -221,13 +221,13 @@ def parse_address(text: str) -> str:
         raise UsageError(str(error)) from None
 
 
-def _select(overview: Overview, selection: Selection, option: str) -> list[Contract]:
+def _select(overview: Overview, selection: Selection) -> list[Contract]:
     addresses = [*dict.fromkeys(map(parse_address, selection.addresses))]
     if unknown := [address for address in addresses if address not in overview.contracts]:
         silent = f"; {', '.join(overview.unreachable)} did not answer" if overview.unreachable else ""
         raise UsageError(
             f"{unknown[0]} is not a private contract of the nodes here{silent}",
-            hint=f"see the contracts, and changes to approve: quorumkit private list{option}",
+            hint="see the contracts, and changes to approve: quorumkit private list",
         )
     if addresses:
         return [overview.contracts[address] for address in addresses]
@@ -258,7 +258,7 @@ async def change_parties(
         WaitTimeoutError: a change did not take effect in time.
     """
     overview = await load_overview(clients)
-    request, contracts = intent(overview), _select(overview, selection, clients.nodes.option)
+    request, contracts = intent(overview), _select(overview, selection)
     steps = await plan_changes(clients, overview, request, contracts, selection.keep_chain_id)
     if dry_run:
         return [step.change for step in steps]
@@ -346,7 +346,7 @@ async def _plan_change(
         if party.membership == "member" and party.name and party.name in overview.unreachable:
             raise NodeError(
                 f"{party.name} must approve the change of {addresses[0]}, but: {overview.unreachable[party.name]}",
-                hint=f"quorumkit node start {party.name}{clients.nodes.option}",
+                hint=f"quorumkit node start {party.name}",
             )
     holders = [name for name in clients.answers if all(each.nodes.get(name, "left") != "left" for each in group)]
     if not holders:
@@ -446,7 +446,7 @@ async def vote(
     if proposal is None:
         raise UsageError(
             f"{address} is not a change that the nodes here vote on",
-            hint=f"quorumkit private list{clients.nodes.option}",
+            hint="quorumkit private list",
         )
     if proposal.state != "open" and approves != (proposal.state in ("approved", "done")):
         raise _ended(address, proposal.state)
@@ -490,7 +490,7 @@ class PartyMotion(Motion):
         contracts = proposal.contracts[0] if len(proposal.contracts) == 1 else f"{len(proposal.contracts)} contracts"
         subject = f"change the parties of {contracts} from {listed(proposal.before)} to {listed(proposal.after)}"
         if not proposal.before:
-            subject = f"import {contracts} for {listed(proposal.after)} (`quorumkit migrate` approves that)"
+            subject = f"import {contracts} for {listed(proposal.after)} (`migrate` approves that)"
         return cls(clients, proposal.address, [*voters, *proposal.missing], subject)
 
     async def tally(self) -> Tally:
@@ -543,7 +543,7 @@ class PartyMotion(Motion):
                 if is_lost and {*hold["parties"]} in (before, after):
                     raise NodeError(
                         f"the change is approved, and takes effect when this has ended: {hold['text']}",
-                        hint=f"see `quorumkit votes{self._clients.nodes.option}`, and then run the command again",
+                        hint="see `quorumkit votes`, and then run the command again",
                     )
 
     async def _wait(self, name: str, condition: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
@@ -616,8 +616,7 @@ async def time_limit(clients: Connections, what: str = "the change of parties") 
         async with asyncio.timeout(TIMEOUT):
             yield
     except TimeoutError:
-        option = clients.nodes.option
         raise WaitTimeoutError(
             f"{what} has not taken effect after {TIMEOUT:g} s",
-            hint=f"see `quorumkit status` and `quorumkit private list{option}`; the same command continues",
+            hint="see `quorumkit status` and `quorumkit private list`; the same command continues",
         ) from None

@@ -55,8 +55,8 @@ class Affected:
         """Whether a contract still has a former key of the node."""
         return any(_is_former(party, self.node) for contract in self.contracts for party in contract.parties)
 
-    def announce(self, action: Action, option: str, notify: Notify) -> None:
-        """Describes the effect of a command on the contracts. `option` selects the network in commands."""
+    def announce(self, action: Action, notify: Notify) -> None:
+        """Describes the effect of a command on the contracts."""
         name = self.node
         shared = [contract for contract in self.contracts if any(each.name != name for each in contract.parties)]
         aliases = (each.alias for contract in self.contracts for each in contract.parties if each.name == name)
@@ -65,7 +65,7 @@ class Affected:
             "remove": "the other parties continue without it",
             "replace": "its new key takes the place of the old key",
             "deny": f"they take no transactions until it is allowed again, or removed from them with `quorumkit "
-            f"private remove-party {label} --all{option}`",
+            f"private remove-party {label} --all`",
         }
         if shared:
             notify(f"{label} is a party of {counted(shared)}; {effects[action]}")

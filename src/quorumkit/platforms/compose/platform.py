@@ -429,9 +429,7 @@ class ComposePlatform:
         else:
             user, volumes = None, self._find_volumes(self._project.containers()).by_node
         if missing := [name for name in names if name not in volumes]:
-            raise NodeError(
-                f"{missing[0]} has no volume", hint=f"start the network: quorumkit up{self._directory.as_argument}"
-            )
+            raise NodeError(f"{missing[0]} has no volume", hint="start the network: quorumkit up")
         return {
             name: Storage(
                 run=partial(volume_command, volumes[name], self._image, user=user), name=f"the volume {volumes[name]}"

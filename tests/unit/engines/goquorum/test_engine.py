@@ -172,8 +172,8 @@ def test_raft_member_with_an_incomplete_log_names_the_recovery_commands() -> Non
     client = client_of(GOQUORUM.processes(Binary(Path("geth"), "", ""), record_of(network, network.node(1))))
     reason = client.exit_reason(line)
     assert reason is not None
-    assert "quorumkit members allow" in reason
-    assert "quorumkit validators add" in reason
+    assert "`members allow`" in reason
+    assert "`validators add`" in reason
     assert client.exit_reason("panic: tocommit") == "tocommit"
     assert client.exit_reason("INFO: tocommit(8)") is None
 

@@ -231,7 +231,7 @@ def test_locked_directory_is_awaited_and_then_reported(
     generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorumkit.model.directory_lock._LOCK_TIMEOUT", 0.05)
-    with locked(generated), pytest.raises(NodeError, match="another quorumkit command"):
+    with locked(generated), pytest.raises(NodeError, match="another command"):
         make(generated)
 
 

@@ -249,8 +249,8 @@ def test_late_nodes_are_named_with_a_hint(network: Network, directory: NetworkDi
         started(directory, platform, timeout=0.05)
     assert caught.value.message.startswith("not complete after 0.05 s: node2 is starting with ")
     assert caught.value.message.endswith(" peers (its payloads); node3 is syncing with 2 of 2 peers (no blocks yet)")
-    assert "`quorumkit status '" in str(caught.value.hint)
-    assert f"`quorumkit logs NODE -d '{directory.path}'`" in str(caught.value.hint)
+    assert "`quorumkit status`" in str(caught.value.hint)
+    assert "`quorumkit logs NODE`" in str(caught.value.hint)
     assert set(platform.states.values()) == {"running", "starting", "syncing"}  # left as it is
 
 
@@ -260,7 +260,7 @@ def test_node_that_cannot_run_ends_the_wait(network: Network, directory: Network
     platform.errors["node2"] = "no such file"
     with pytest.raises(NodeError, match="node2: no such file") as caught:
         started(directory, platform)
-    assert f"`quorumkit down '{directory.path}'` stops the rest" in str(caught.value.hint)
+    assert "`quorumkit down` stops the rest" in str(caught.value.hint)
 
 
 def test_hints_are_short_for_the_default_network(
@@ -290,13 +290,13 @@ async def test_missing_blocks_are_reported_with_a_hint(network: Network, directo
     platform.directory = directory
     with pytest.raises(WaitTimeoutError) as caught:
         await verify_network(platform.open(), silent, 0.1)
-    assert f"`quorumkit status '{directory.path}'`" in str(caught.value.hint)
+    assert "`quorumkit status`" in str(caught.value.hint)
 
 
 async def test_stopped_network_is_not_verified(network: Network, directory: NetworkDirectory) -> None:
     with pytest.raises(NotRunningError) as caught:
         await verified(directory, FakePlatform(network))
-    assert caught.value.hint == f"start it: quorumkit up '{directory.path}'"
+    assert caught.value.hint == "start it: quorumkit up"
 
 
 async def test_node_that_stops_during_verify_is_named(network: Network, directory: NetworkDirectory) -> None:
@@ -375,7 +375,7 @@ def test_console_needs_a_running_client(network: Network, directory: NetworkDire
     platform.states["node2"] = "stopped"
     with pytest.raises(NotRunningError, match="node2 is stopped, so its client has no console") as caught:
         console_command(platform.open(), node, execute=None)
-    assert caught.value.hint == f"start it: quorumkit node start node2 -d '{directory.path}'"
+    assert caught.value.hint == "start it: quorumkit node start node2"
     platform.states["node2"], platform.errors["node2"] = "exchanging", "waits for node3"
     with pytest.raises(
         NotRunningError, match=r"exchanging, so its client has no console \(waits for node3\)"
@@ -443,7 +443,7 @@ async def test_status_of_nodes_that_never_ran_says_so(network: Network, director
     directory.spec.write_bytes(spec_to_yaml(spec))
     with pytest.raises(NotRunningError) as caught:
         await statuses_of(OpenNetwork(directory, spec))
-    assert caught.value.hint == f"start it: quorumkit up '{directory.path}'"
+    assert caught.value.hint == "start it: quorumkit up"
 
 
 async def test_other_nodes_sign_for_one_that_lost_its_disk(
@@ -490,7 +490,7 @@ async def test_stopped_network_cannot_sign(network: Network, directory: NetworkD
     stopped.directory = directory
     with pytest.raises(NotRunningError) as caught:
         await approve_identity(stopped.open(), "node3", silent)
-    assert caught.value.hint == f"start the network: quorumkit up '{directory.path}'"
+    assert caught.value.hint == "start the network: quorumkit up"
 
 
 def test_up_warns_of_a_pod_that_only_the_spec_denies(directory: NetworkDirectory) -> None:

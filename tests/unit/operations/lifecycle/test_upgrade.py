@@ -287,7 +287,7 @@ def test_concurrent_upgrade_is_refused(
     directory, _ = bank
     with FileLock(directory.state / "upgrade.lock"):
         assert run(["upgrade"]) == 1
-    assert "another quorumkit upgrade is under way" in capsys.readouterr().err
+    assert "another upgrade is under way" in capsys.readouterr().err
 
 
 def test_version_in_the_spec_is_the_target(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:

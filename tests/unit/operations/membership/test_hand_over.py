@@ -55,7 +55,7 @@ def test_node_replace_is_not_finished_while_the_old_account_has_roles(world):
     world.run(None, "permissions enable")
     old = world.replace_keys("node5")
     new = world.chain.accounts["node5"]
-    assert f"ask node1 to run `quorumkit permissions grant {new} --role deploy`" in world.run(
+    assert f"ask node1 to run `permissions grant {new} --role deploy`" in world.run(
         "node2", "node replace node5", code=3
     )
     world.run("node1", "node replace node5")

@@ -140,9 +140,9 @@ class Life:
             assert "blocks need" in self.run(name, command, code=1)
             return
         output = self.run(name, command, code=3 if name in self.seats or self.roles.get(name) else 0)
-        if asked := re.search(r"ask (\w+) to run `quorumkit (.*?)`", output):  # only the message tells the admin
+        if asked := re.search(r"ask (\w+) to run `(.*?)`", output):  # only the message tells the admin
             self.run(*asked.groups(), code=0)
-        elif asked := re.search(r"another validator to run `quorumkit (.*?)`", output):
+        elif asked := re.search(r"another validator to run `(.*?)`", output):
             self.run(self.random.choice(sorted(self.seats - self.away - self.keyless)), asked[1])
 
     def rotate_validator_key(self):

@@ -120,7 +120,7 @@ def test_stolen_account_passes_on_its_ether_roles_and_seat(create):
     world, command = create(), "keys rotate --key account --stolen"
     world.run(None, "permissions enable")
     grant = f"permissions grant {NEW_ACCOUNT} --role deploy"
-    assert f"ask node1 to run `quorumkit {grant}`" in world.run("node2", command, code=3)
+    assert f"ask node1 to run `{grant}`" in world.run("node2", command, code=3)
     assert world.keys.moved == [99]
     world.run("node1", grant)
     for start in ("add-acac", "remove-node2"):

@@ -99,7 +99,7 @@ def test_a_node_is_removed_only_if_the_other_parties_can_continue(shared: Contra
 def test_contracts_without_another_party_are_announced_as_lost() -> None:
     shared, alone = contract(ONE, THREE), contract(THREE, number=2)
     notes: list[str] = []
-    Affected("node3", (shared, alone)).announce("replace", "", notes.append)
+    Affected("node3", (shared, alone)).announce("replace", notes.append)
     assert [(shared.address in note, alone.address in note, "loses" in note) for note in notes] == [
         (True, False, False),
         (False, True, True),

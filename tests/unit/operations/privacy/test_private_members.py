@@ -31,7 +31,7 @@ async def test_contracts_of_a_stopped_node_are_found_at_the_other_parties(bank: 
     shared, _ = bank.deploy("node1", "node2"), bank.deploy("node1", "node3")
     bank.platform.put({"node2": "stopped", "node4": "stopped"})
     affected, notes = await affected_contracts(bank.platform.open(), "node2"), []
-    affected.announce("deny", "", notes.append)
+    affected.announce("deny", notes.append)
     assert (affected.addresses, affected.has_former_key) == ((shared,), False)
     assert "quorumkit private remove-party node2 --all" in notes[0]
     assert notes[1:] == ["further private contracts may be affected: node4: cannot be reached"]
@@ -110,7 +110,7 @@ async def test_removal_names_the_contracts_that_join_another_group(bank: FakePar
     bank.found(66, "node1", "node2")
     merging, notes = bank.found(77, "node1", "node2", "node3"), []
     bank.found(88, "node3", "node4")
-    (await affected_contracts(bank.platform.open(), "node3")).announce("remove", "", notes.append)
+    (await affected_contracts(bank.platform.open(), "node3")).announce("remove", notes.append)
     assert notes[1:] == [f"another chain id for {merging}"]
 
 

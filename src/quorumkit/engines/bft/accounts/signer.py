@@ -65,11 +65,9 @@ _VALIDATORS = bytes.fromhex(ADDRESS.removeprefix("0x"))
 NO_BLOBS = "this chain has no blob transactions (EIP-4844)"
 NO_VOTES = (
     "users of the node's JSON-RPC cannot call the validator contract with the node's account; vote with "
-    "`quorumkit validators add` or `remove`, or with `quorumkit node vote` where the node runs"
+    "`validators add` or `remove`, or with `node vote` where the node runs"
 )
-NO_RULES = (
-    "users of the node's JSON-RPC cannot call the rules contract with the node's account; use `quorumkit permissions`"
-)
+NO_RULES = "users of the node's JSON-RPC cannot call the rules contract with the node's account; use `permissions`"
 
 
 class RefusedError(Exception):

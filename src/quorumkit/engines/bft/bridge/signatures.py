@@ -65,7 +65,7 @@ def double_vote_problems(directory: Path, record: NodeRecord, seats: Mapping[str
             label = record.aliases.get(name, name)
             text = f"the validator {label} has voted twice at consensus height {heights[address]}"
             remedy = (
-                "a second copy of its node ran, or its key is stolen, so its operator must run `quorumkit keys rotate"
+                "a second copy of its node ran, or its key is stolen, so its operator must run `keys rotate"
                 f" --key validator`; or run `quorumkit validators remove {label}`"
             )
             found.append(Problem("double_vote", text, remedy, None if name == record.name else label))

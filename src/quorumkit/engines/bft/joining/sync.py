@@ -524,7 +524,7 @@ async def _wait_for_other_node(
     except TimeoutError:
         raise NodeError(
             f"geth lost its chain, {missing}, and no other node has shown that it has the chain",
-            hint="start the other nodes; if they lost their chains too, restore a backup (quorumkit restore)",
+            hint="start the other nodes; if they lost their chains too, restore a backup (quorumkit restore FILE DIR)",
         ) from None
 
 

@@ -45,7 +45,7 @@ three, and its signer refuses all heights that it has seen."""
 _PRECOMMIT_FOR_BLOCK = "22480a20"  # the start of a block's id in a signed vote (types/canonical.go)
 _NEW_NODE_POLL, _POLL = 3.0, 30.0  # seconds
 _ANSWER_TIMEOUT = 3.0  # seconds
-_AGAIN = "write a new plan with `quorumkit recover plan`"
+_AGAIN = "write a new plan with `recover plan`"
 
 
 async def plan(
@@ -72,7 +72,7 @@ async def plan(
     if len(survivors) >= consensus_of(record.consensus.kind).quorum(len(seats)):
         raise UsageError(
             f"{_listed(survivors)} are enough to make blocks, so the chain needs no recovery",
-            hint="start them, and then vote the lost validators out: quorumkit members expel",
+            hint="start them, and then vote the lost validators out: quorumkit members expel NAME",
         )
     chain = consensus_genesis_of(directory)["chain_id"]
     others = await _check_silent(lost, chain, record)
@@ -289,7 +289,7 @@ async def look_for_recoveries(directory: Path, record: NodeRecord) -> str | None
 def _advice(missed: Recovery) -> str:
     return (
         f"other nodes have recovered the chain after block {missed.block}: get recovery.json from their operators, "
-        "and run `quorumkit recover apply recovery.json`"
+        "and run `quorumkit recover apply FILE`"
     )
 
 
