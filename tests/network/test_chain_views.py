@@ -130,6 +130,7 @@ def traffic(nodes):
         node.receipt(first.send(to=first.account))
     urls = {
         first.url: ({"public"}, {"public", "pair", "alone"}),
+        f"{first.url}/ordered": ({"public"}, {"public", "pair", "alone"}),
         f"{first.url}/public": ({"public"}, {"public"}),
         pair.url: ({"public", "pair"}, {"public", "pair"}),
         f"{first.url}/private/node2": ({"public", "pair"}, {"public", "pair"}),
@@ -137,6 +138,7 @@ def traffic(nodes):
         second.url: ({"public"}, {"public", "pair"}),
         group_at(second, "node1").url: ({"public", "pair"}, {"public", "pair"}),
         third.url: ({"public"}, {"public"}),
+        f"{third.url}/ordered": ({"public"}, {"public"}),
     }
     traffic = Traffic(tokens, urls)
     asyncio.run(traffic.send_and_listen())
@@ -151,7 +153,7 @@ async def test_each_url_shows_one_consistent_chain(traffic, connect):
         listed = {tx["hash"]: (tx["from"], tx["to"], tx["input"]) for block in blocks for tx in block["transactions"]}
         mixed = blocks[traffic.tokens["alone"].first_block - 1 :]  # both groups exist, and are final
         emitters = [{log["address"] for log in block["logs"]} for block in mixed]
-        for logs in (block["logs"] for block in mixed if "/private/" in url):
+        for logs in (block["logs"] for block in mixed if "/private/" in url or url.endswith("/ordered")):
             assert [int(log["logIndex"], 16) for log in logs] == list(range(len(logs)))
         assert max(map(len, emitters)) >= len(with_events), "the tokens share a block"
         for name, token in traffic.tokens.items():
@@ -197,6 +199,24 @@ def test_signed_hash_works_at_every_url_of_a_party(nodes, traffic):
 def test_config_has_the_groups_chain_id(traffic):
     client = traffic.tokens["pair"].client
     assert client("eth_config")["current"]["chainId"] == client("eth_chainId")
+
+
+def test_ponder_reads_public_and_private_logs_of_a_block_at_the_ordered_url(nodes, traffic, tmp_path):
+    """Ponder exits if it backfills a block whose logs are not numbered in the order of their transactions."""
+    install_ponder(tmp_path)
+    node, chain = nodes[0], {"id": traffic.tokens["public"].chain_id, "rpc": f"{nodes[0].url}/ordered"}
+    settings = {
+        name: chain | {"address": token.address, "startBlock": token.first_block, "onlyEvents": True}
+        for name, token in traffic.tokens.items()
+    }
+    while int(node("eth_blockNumber"), 16) <= traffic.blocks[-1] + FINALITY:
+        node.receipt(node.send(to=node.account))
+    logs = node("eth_getLogs", {"fromBlock": "0x0", "address": [each["address"] for each in settings.values()]})
+    sent = sorted(log["transactionHash"] for log in logs)
+    expected = [each for each in sent if node("eth_getTransactionByHash", each)["to"]]  # its table has no creations
+    with running_ponder(tmp_path, settings) as rows:
+        eventually(lambda: len(rows() or ()) >= len(expected), "all transfers in Ponder's table", pause=0.25)
+        assert sorted(row[2] for row in rows()) == expected
 
 
 def ponder_settings(tokens):

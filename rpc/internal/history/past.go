@@ -51,6 +51,9 @@ func (p *Past) status(*jsonrpc.Request) (methods.Handler, error) {
 	}, nil
 }
 
+// Has reports whether a block is of the old chain.
+func (p *Past) Has(block uint64) bool { return block <= p.last }
+
 // Route takes the requests that name an old block.
 func (p *Past) Route(req *jsonrpc.Request) (methods.Handler, error) {
 	if answer, ok := ofBlock[req.Method]; ok {

@@ -49,7 +49,7 @@ func (t *Table) AnswerBatch(ctx context.Context, reqs []*jsonrpc.Request, module
 			item.response = t.amend(ctx, item.req, item.response, start)
 		}
 		if !item.refused {
-			item.response = t.amendPast(ctx, item.req, item.response)
+			item.response = t.finish(ctx, item.req, t.amendPast(ctx, item.req, item.response))
 		}
 		t.logWrite(auth.FromContext(ctx), item.req, item.response)
 		if !item.req.IsNotification() {

@@ -60,6 +60,8 @@ type Table struct {
 	Check func(*jsonrpc.Request) error
 	// Context adds values to the context of each request, which tells shared methods which table was asked. It may be nil.
 	Context func(context.Context) context.Context
+	// Finish returns the response that the client gets in place of any other. It may be nil, and [Ask] leaves it out.
+	Finish func(ctx context.Context, req *jsonrpc.Request, response []byte) []byte
 	// Past is nil unless the chain continues another one.
 	Past Past
 
@@ -78,7 +80,9 @@ type entry struct {
 
 // Clone returns a copy of the table, to which other methods can be added.
 func (t *Table) Clone() *Table {
-	return &Table{Check: t.Check, Context: t.Context, Past: t.Past, geth: t.geth, methods: maps.Clone(t.methods), hasPrivate: t.hasPrivate}
+	clone := *t
+	clone.methods = maps.Clone(t.methods)
+	return &clone
 }
 
 // WithoutPrivate returns a copy of the table without the private methods. It answers as a node that is no party of any contract.
@@ -96,6 +100,9 @@ func (t *Table) WithoutPrivate() *Table {
 	}
 	return public
 }
+
+// HasPrivate reports whether the table has private methods.
+func (t *Table) HasPrivate() bool { return t.hasPrivate }
 
 // Add adds a method. If the name is in the table already, the new route is asked before the earlier routes, and the new Amend
 // is called after the earlier Amend.
@@ -131,7 +138,7 @@ func (t *Table) Add(name string, m Method) {
 func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []string) []byte {
 	ctx, start := t.context(ctx), time.Now()
 	handler, err := t.resolve(ctx, req, modules)
-	response := t.respond(ctx, req, handler, err, start)
+	response := t.finish(ctx, req, t.respond(ctx, req, handler, err, start))
 	t.logWrite(auth.FromContext(ctx), req, response)
 	if req.IsNotification() {
 		return nil
@@ -151,6 +158,13 @@ func (t *Table) respond(ctx context.Context, req *jsonrpc.Request, handler Handl
 		response = t.amend(ctx, req, t.forward(ctx, req), start)
 	}
 	return t.amendPast(ctx, req, response)
+}
+
+func (t *Table) finish(ctx context.Context, req *jsonrpc.Request, response []byte) []byte {
+	if t.Finish == nil || response == nil {
+		return response
+	}
+	return t.Finish(ctx, req, response)
 }
 
 func (t *Table) context(ctx context.Context) context.Context {

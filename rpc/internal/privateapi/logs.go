@@ -182,12 +182,13 @@ func mergeLogs(public []json.RawMessage, private []*types.Log) []any {
 }
 
 // A logCursor is the progress of a filter or subscription. It has separate positions for public and private logs, so that
-// public logs continue while private transactions do not run. The private logs follow later. At a private URL
-// both wait, as an indexer there must not pass a block.
+// public logs continue while private transactions do not run. The private logs follow later. At a private URL and at the
+// ordered one both wait, as an indexer there must not pass a block.
 type logCursor struct {
 	api                     *API
 	query                   *filters.FilterCriteria
 	url                     *privateURL // nil at the plain URL
+	ordering                *ordering   // nil except at the ordered URL
 	nextPublic, nextPrivate uint64      // the first blocks whose logs the client lacks
 }
 
@@ -201,7 +202,7 @@ func (api *API) newLogCursor(ctx context.Context, query *filters.FilterCriteria)
 	if first := query.FromBlock; first != nil && first.Sign() > 0 {
 		next = max(next, first.Uint64())
 	}
-	return &logCursor{api, query, urlOf(ctx), next, next}, err
+	return &logCursor{api, query, urlOf(ctx), orderingOf(ctx), next, next}, err
 }
 
 // advance returns the new logs up to a block. Private logs that are not available now stay for a later call.
@@ -213,6 +214,9 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 	// Wait for the executor, so that the logs are in the order of the chain, unless it is known to be behind.
 	if c.nextPublic <= min(head, c.api.Block()+1) && c.nextPrivate == c.nextPublic {
 		c.api.gate.Enter(ctx, head, lists, executionTimeout)
+	}
+	if c.ordering != nil {
+		return c.advanceInOrder(ctx, head)
 	}
 	executed := min(head, c.api.Block())
 	if c.url != nil {
@@ -240,6 +244,38 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 		}
 	}
 	return mergeLogs(public, private), nil
+}
+
+// advanceInOrder is advance for the ordered URL.
+func (c *logCursor) advanceInOrder(ctx context.Context, head uint64) ([]any, error) {
+	logs := []any{}
+	_, err := c.ordering.enter(ctx, head, 0)
+	if hasNotRun(err) {
+		head = min(head, c.api.Block())
+		_, err = c.ordering.enter(ctx, head, 0)
+	}
+	if err != nil || head < c.nextPublic {
+		return logs, nil
+	}
+	public, err := c.api.publicLogs(ctx, c.query, c.nextPublic, head)
+	if err != nil {
+		return nil, err
+	}
+	own, err := c.api.privateLogs(ctx, c.query, c.nextPublic, head, 0, 0)
+	var numbered []json.RawMessage
+	if err == nil {
+		numbered, err = c.ordering.number(ctx, gjson.ParseBytes(jsonrpc.List(mergeLogs(public, own))).Array(), 0)
+	}
+	if private.ReasonOf(err) != "" {
+		return logs, nil
+	} else if err != nil {
+		return nil, err
+	}
+	for _, log := range numbered {
+		logs = append(logs, log)
+	}
+	c.nextPublic, c.nextPrivate = head+1, head+1
+	return logs, nil
 }
 
 // covers reports whether a block is in the range of the cursor's query.

@@ -2,6 +2,7 @@ package privateapi
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/ethereum/go-ethereum/eth/filters"
 
@@ -83,6 +84,9 @@ func (api *API) streamLogs(ctx context.Context, cursor *logCursor, heads *geth.S
 			}
 			// A block is undone, and runs again, when a payload without a tag arrives late. Only logs that are not final change.
 			if block.Number <= highest && block.Number < cursor.nextPrivate && cursor.covers(block.Number) {
+				if cursor.ordering != nil && len(block.Logs) > 0 {
+					return fmt.Errorf("the private transactions of block %d have run again, which changes the indexes of its logs", block.Number)
+				}
 				chain, err := viewedChain(context.WithValue(ctx, urlKey{}, cursor.url))
 				if err != nil {
 					return err

@@ -38,8 +38,13 @@ func TableAt(path string, root *methods.Table, api *API) *methods.Table {
 	if path == "/" {
 		return root
 	}
-	if path == publicPath || path == publicPath+"/" {
-		return api.publicTable(root)
+	switch name := strings.TrimSuffix(path, "/"); {
+	case api == nil && (name == publicPath || name == orderedPath):
+		return root
+	case name == publicPath:
+		return api.cachedTable(name, root, publicTable)
+	case name == orderedPath:
+		return api.cachedTable(name, root, api.orderedTable)
 	}
 	list, isPrivate := strings.CutPrefix(path+"/", "/private/")
 	if !isPrivate {
@@ -54,10 +59,14 @@ func TableAt(path string, root *methods.Table, api *API) *methods.Table {
 		table.Check = func(*jsonrpc.Request) error { return err }
 		return table
 	}
+	u.api = api
+	return api.cachedTable(path, root, u.table)
+}
+
+func (api *API) cachedTable(path string, root *methods.Table, derive func(root *methods.Table) *methods.Table) *methods.Table {
 	table, isCached := api.tables.Get(path)
 	if !isCached {
-		table, u.api = root.Clone(), api
-		u.register(table)
+		table = derive(root)
 		api.tables.Add(path, table)
 	}
 	return table
@@ -67,20 +76,13 @@ func TableAt(path string, root *methods.Table, api *API) *methods.Table {
 // wait for every group.
 const publicPath = "/public"
 
-func (api *API) publicTable(root *methods.Table) *methods.Table {
-	if api == nil {
-		return root
-	}
-	table, isCached := api.tables.Get(publicPath)
-	if !isCached {
-		table = root.WithoutPrivate()
-		table.Check = func(req *jsonrpc.Request) error { // it would not notice a call to a private contract, and publish its data
-			if mayPublish.MatchString(req.Method) {
-				return refuse("the URL %s only reads: send transactions to the node's plain URL", publicPath)
-			}
-			return nil
+func publicTable(root *methods.Table) *methods.Table {
+	table := root.WithoutPrivate()
+	table.Check = func(req *jsonrpc.Request) error { // it would not notice a call to a private contract, and publish its data
+		if mayPublish.MatchString(req.Method) {
+			return refuse("the URL %s only reads: send transactions to the node's plain URL", publicPath)
 		}
-		api.tables.Add(publicPath, table)
+		return nil
 	}
 	return table
 }
@@ -109,7 +111,8 @@ func parseURL(rest string) (*privateURL, error) {
 	return &privateURL{listed: listed}, checkParties(listed)
 }
 
-func (u *privateURL) register(table *methods.Table) {
+func (u *privateURL) table(root *methods.Table) *methods.Table {
+	table := root.Clone()
 	own := map[string]methods.Method{
 		"eth_chainId":                {Route: u.chainID(func(id *big.Int) any { return (*hexutil.Big)(id) })},
 		"net_version":                {Route: u.chainID(func(id *big.Int) any { return id.String() })},
@@ -135,6 +138,7 @@ func (u *privateURL) register(table *methods.Table) {
 		}
 		return nil
 	}
+	return table
 }
 
 func (u *privateURL) chainID(format func(*big.Int) any) methods.Route {

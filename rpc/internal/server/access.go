@@ -28,10 +28,12 @@ func (s *Server) tableFor(key *auth.Key, path string) (*methods.Table, error) {
 	switch {
 	case table == nil || key.Has(auth.Private):
 		return table, nil
-	case path != "/": // a private URL
+	case path == "/":
+		return s.nonParty, nil
+	case table.HasPrivate():
 		return nil, methods.Authorize(key, auth.Private)
 	}
-	return s.nonParty, nil
+	return table, nil
 }
 
 // writeError responds with an HTTP status and a JSON-RPC error.

@@ -47,7 +47,12 @@ func newKeyedNode(t *testing.T) *keyedNode {
 	party := methods.NewTable(geth.NewClient(n.fake.Path), false)
 	party.Add("eth_call", methods.Method{Route: methods.Constant("private state"), Private: true})
 	n.config = rpctest.Config(party)
-	n.config.Table = func(string) *methods.Table { return party }
+	n.config.Table = func(path string) *methods.Table {
+		if path == "/public" {
+			return party.WithoutPrivate()
+		}
+		return party
+	}
 	n.config.HTTPModules = []string{"eth", "debug", "admin"}
 	n.config.Auth = &auth.Authenticator{OperatorKey: "operator", Keys: auth.NewKeyFile(n.path)}
 	n.setKeys(t, map[string]string{
@@ -148,6 +153,9 @@ func TestKeyWithoutPrivateRightIsNoParty(t *testing.T) {
 		if _, text := rpctest.Post(t, url+"?key="+key, call); !strings.Contains(text, expected) {
 			t.Error(key, text)
 		}
+	}
+	if _, text := rpctest.Post(t, url+"/public?key=reader", call); !strings.Contains(text, `"result":"eth_call"`) {
+		t.Error("the public chain needs no right for private data:", text)
 	}
 	if _, text := rpctest.Post(t, url+"?key=signer", privateRequest); !strings.Contains(text, `lacks the right \"private\"`) {
 		t.Error(text)
