@@ -201,19 +201,18 @@ def test_config_has_the_groups_chain_id(traffic):
     assert client("eth_config")["current"]["chainId"] == client("eth_chainId")
 
 
+@pytest.mark.slow
 def test_ponder_reads_public_and_private_logs_of_a_block_at_the_ordered_url(nodes, traffic, tmp_path):
     """Ponder exits if it backfills a block whose logs are not numbered in the order of their transactions."""
     install_ponder(tmp_path)
     node, chain = nodes[0], {"id": traffic.tokens["public"].chain_id, "rpc": f"{nodes[0].url}/ordered"}
-    settings = {
-        name: chain | {"address": token.address, "startBlock": token.first_block, "onlyEvents": True}
-        for name, token in traffic.tokens.items()
-    }
+    first = traffic.tokens["alone"].first_block + 1  # after the creations
+    chain |= {"startBlock": first, "onlyEvents": True}
+    settings = {name: chain | {"address": token.address} for name, token in traffic.tokens.items()}
     while int(node("eth_blockNumber"), 16) <= traffic.blocks[-1] + FINALITY:
         node.receipt(node.send(to=node.account))
-    logs = node("eth_getLogs", {"fromBlock": "0x0", "address": [each["address"] for each in settings.values()]})
-    sent = sorted(log["transactionHash"] for log in logs)
-    expected = [each for each in sent if node("eth_getTransactionByHash", each)["to"]]  # its table has no creations
+    logs = node("eth_getLogs", {"fromBlock": hex(first), "address": [each["address"] for each in settings.values()]})
+    expected = sorted(log["transactionHash"] for log in logs)
     with running_ponder(tmp_path, settings) as rows:
         eventually(lambda: len(rows() or ()) >= len(expected), "all transfers in Ponder's table", pause=0.25)
         assert sorted(row[2] for row in rows()) == expected

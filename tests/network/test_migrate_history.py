@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import random
 import re
 import threading
 import urllib.request
@@ -14,11 +15,13 @@ from quorumkit.ethereum.contracts import token_contract
 from quorumkit.migration.contracts import contracts_in
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_writing import write_fields
+from support.chain_views import MARKER
 from support.consortium_migration import old_consortium
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.migration import STORAGE, deploy, key, send, values
 from support.networks import TIMEOUT, RunningNetwork, brought_up, destroy, eventually, quorumkit
 from support.old_history import (
+    LOGGER,
     PRIVATE,
     PUBLIC,
     RECORDED,
@@ -146,6 +149,91 @@ def test_running_restarted_and_new_indexers_have_all_events(tmp_path, new, conse
         assert_same_answers(client_of(new, number, "/public").url, before[numbers[-1]])
         assert (SECRET in str([each[2] for each in answers])) == (number < numbers[-1])
     assert not (new.path / ".state/history").exists()
+
+
+def write_under_load(old):
+    """Mixes all kinds of transactions in blocks, until node1 has both faults of GoQuorum for blocks with markers.
+    Returns the kind of each transaction, by its hash. node3 is no party."""
+    public, private = deploy(old, 1, None, LOGGER), deploy(old, 1, [2], LOGGER)
+    kinds, chance, sent = (
+        {"transfer": (client_of(old, 3), {"to": "0x" + "be" * 20, "value": "0x1"})},
+        random.Random(7),
+        {},
+    )
+    for name, number, other in (("public", 3, None), ("private", 1, 2), ("marker", 2, 1)):
+        node, parties = client_of(old, number), {"privateFor": [key(old, other)]} if other else {}
+        kinds[f"{name} call"] = (
+            node,
+            {"to": private if other else public, "data": SECRET if other else "0x01", **parties},
+        )
+        kinds[f"{name} creation"] = node, {"data": LOGGER, **parties}
+        kinds[f"{name} failure"] = node, {"data": "0xfe", **parties}
+    kinds["access list call"] = client_of(old, 2), {"to": public, "data": "0x02", "accessList": []}
+
+    def outcome(transaction):
+        try:
+            return old.ask(1, "eth_getTransactionReceipt", transaction) and "receipt"
+        except RpcError as error:
+            return error.message.rpartition(": ")[2]
+
+    def send_and_wait(names):
+        batch = {kinds[name][0].send(**kinds[name][1]): name for name in names}
+        sent.update(batch)
+        last = max(int(client_of(old, 3).receipt(each)["blockNumber"], 16) for each in batch)
+        eventually(lambda: min(old.height(1), old.height(2)) >= last, "the block at the parties")
+
+    def has_both_faults():
+        send_and_wait(chance.sample([*kinds] * 2, 2 * len(kinds)))
+        send_and_wait(["marker call", "marker creation", "public call"])
+        return {None, "method handler crashed"} <= {*map(outcome, sent)}
+
+    eventually(has_both_faults, "blocks without receipts")
+    send_and_wait(["marker call", "public call"])  # GoQuorum gives both logs the index 0
+    return sent
+
+
+@pytest.mark.slow
+@needs_goquorum
+def test_busy_network_moves_with_all_receipts(tmp_path, new):
+    """node1 has the blocks in its LevelDB, and node2 in the files for ancient blocks."""
+    with old_consortium(tmp_path / "old", "qbft", "--immutabilitythreshold=5") as old:
+        sent, last = write_under_load(old), old.height(3)
+        index = old.node(2) / "data/geth/chaindata/ancient/receipts.cidx"
+        eventually(lambda: index.stat().st_size > 6 * (last + 2), "node2 to move the blocks")
+
+        by_url = ("export", "history", "--rpc", client_of(old, 1).url, "--output", tmp_path / "public.history")
+        assert "with --datadir" in run(*by_url, code=1).err
+        assert "name its own data directory" in run(*by_url, "--datadir", old.node(3) / "data", code=1).err
+        run(*by_url, "--datadir", old.node(1) / "data")
+        for number, kind in ((1, "private creation"), (2, "marker creation"), (3, None)):
+            node, file = old.node(number), tmp_path / f"{number}.state"
+            source = ("--rpc", node / "data/geth.ipc", "--tm", node / "tm/tm.ipc")
+            report = run("export", "state", *source, "--private", "--output", file).out
+            created = [*sent.values()].count(kind) + (number == 1)
+            assert sum(bool(each.parties) for each in contracts_in(file).values()) == created
+            assert ("has no private contracts" in report) == (kind is None)
+
+        outsider = answers_of(client_of(old, 3).url, last)
+        header = old.ask(1, "eth_getHeaderByNumber", hex(last))
+        run("migrate", old.path, new.path)
+
+    assert new.ask(3, "eth_getHeaderByNumber", hex(last))["size"] == header["size"]
+    for number in (1, 2):
+        assert_same_answers(client_of(new, number, "/public").url, outsider)
+        node = client_of(new, number, "/ordered")
+        logs, indexes = node("eth_getLogs", EVERYTHING | {"toBlock": hex(last)}), {}
+        for log in logs:
+            indexes.setdefault(log["blockNumber"], []).append(int(log["logIndex"], 16))
+        assert all(each == [*range(len(each))] for each in indexes.values())
+        for transaction, kind in sent.items():
+            receipt = node("eth_getTransactionReceipt", transaction)
+            if receipt["to"] == MARKER:
+                receipt = node("eth_getPrivateTransactionReceipt", transaction)
+            assert receipt["status"] == ("0x0" if "failure" in kind else "0x1"), kind
+            assert len(receipt["logs"]) == ("call" in kind), kind
+            assert receipt["logs"] == [log for log in logs if log["transactionHash"] == transaction], kind
+            if "creation" in kind:
+                assert node("eth_getCode", receipt["contractAddress"], "latest") != "0x", kind
 
 
 def found_member(new):

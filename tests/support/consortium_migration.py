@@ -46,18 +46,18 @@ def _is_complete(network):
 
 
 @contextlib.contextmanager
-def old_consortium(path, consensus):
+def old_consortium(path, consensus, *arguments):
     """Runs a pruned GoQuorum network in which node2 sends privacy markers. Quorumkit's own networks have no markers,
-    so this edits the files and runs the node program itself."""
+    so this edits the files and runs the node program itself. `arguments` are further ones for node2's client."""
     path.mkdir()
     (path / "quorumkit.yaml").write_text(_PRUNED % (GOQUORUM, f"consensus: {{kind: {consensus}}}"))
     network = RunningNetwork(path)
     network.run("init")
     genesis = json.loads((path / "genesis.json").read_text())
-    genesis["config"]["privacyPrecompileBlock"] = 0
+    genesis["config"] |= {"privacyPrecompileBlock": 0, "berlinBlock": 0}
     (path / "genesis.json").write_text(json.dumps(genesis))
     record = json.loads((network.node(2) / "node.json").read_text())
-    record["engine"]["client_arguments"] = ["--privacymarker.enable"]
+    record["engine"]["client_arguments"] = ["--privacymarker.enable", *arguments]
     (network.node(2) / "node.json").write_text(json.dumps(record))
     nodes = [network.node(number) for number in MEMBERS.values()]
     with begin("node", "run", *nodes, "--state", path / ".state", "--logs", path / ".state/logs") as program:

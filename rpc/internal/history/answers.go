@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math/big"
+	"math/bits"
 	"strings"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -55,9 +57,17 @@ func (v view) block(number uint64, req *jsonrpc.Request) (string, error) {
 	return replaced(shown, hashes, listOf(transactions)), err
 }
 
+// headerSize is the fixed part of a header's size, which GoQuorum measures in its memory (Size in core/types/block.go).
+const headerSize = 544
+
 func (v view) bareHeader(number uint64, _ *jsonrpc.Request) (string, error) {
 	shown, err := v.header(number)
-	return string(jsonrpc.WithFields(json.RawMessage(shown), jsonrpc.Fields{"transactions": nil, "uncles": nil, "size": nil})), err
+	changes := jsonrpc.Fields{"transactions": nil, "uncles": nil, "size": nil}
+	if h := parse(shown); h.get("totalDifficulty") != "" { // GoQuorum; geth has given up both fields
+		numbers := new(big.Int).SetBytes(numberIn(h.get("difficulty"))).BitLen() + bits.Len64(number)
+		changes["size"] = hexutil.Uint(headerSize + len(bytesIn(h.get("extraData"))) + numbers/8)
+	}
+	return string(jsonrpc.WithFields(json.RawMessage(shown), changes)), err
 }
 
 func (v view) blockReceipts(number uint64, _ *jsonrpc.Request) (string, error) {

@@ -46,7 +46,8 @@ func Run(ctx context.Context) {
 	report(os.Stdout, func(progress Progress) (any, error) {
 		var request struct {
 			Export
-			List string
+			List   string
+			Blocks *[2]uint64 // the first and the last to list from the node
 		}
 		if err := json.NewDecoder(os.Stdin).Decode(&request); err != nil {
 			return nil, err
@@ -57,9 +58,34 @@ func Run(ctx context.Context) {
 		}()
 		if request.List != "" {
 			return listOwn(request.List, os.Stdout)
+		} else if blocks := request.Blocks; blocks != nil {
+			write := ownWriter(os.Stdout)
+			return Exported{}, request.source().each(ctx, blocks[0], blocks[1]+1, true, func(b *fetched) error {
+				for _, each := range b.private {
+					write(each)
+				}
+				return nil
+			})
 		}
 		return request.Export.Run(ctx, progress)
 	})
+}
+
+// ownWriter returns a function that takes the private items of blocks in order, and writes a line for each private transaction.
+func ownWriter(out io.Writer) func(item) bool {
+	block := map[position]string{}
+	return func(each item) bool {
+		if each.at.kind() == header {
+			clear(block)
+		}
+		block[each.at] = each.json
+		outer := block[each.at.with(transaction)]
+		tx := map[kind]string{receipt: outer, innerReceipt: block[each.at.with(innerTransaction)]}[each.at.kind()]
+		if isPrivate(tx) {
+			fmt.Fprintf(out, `{"own":[%s,%s,%s]}`+"\n", gjson.Get(outer, "hash").Raw, tx, each.json)
+		}
+		return true
+	}
 }
 
 // listOwn writes a line for each transaction of a private file, and returns the file's last block.
@@ -74,20 +100,9 @@ func listOwn(path string, out io.Writer) (result Exported, err error) {
 		err = errors.New("it is the public history, and not the private one")
 	}
 	for i := 0; err == nil && i < len(f.segments); i++ {
-		s, block := f.segments[i], map[position]string{}
+		s := f.segments[i]
 		result.Block, result.Hash = s.Last, s.LastHash
-		err = s.scan(0, startOf(s.Last+1), func(each item) bool {
-			if each.at.kind() == header {
-				clear(block)
-			}
-			block[each.at] = each.json
-			outer := block[each.at.with(transaction)]
-			tx := map[kind]string{receipt: outer, innerReceipt: block[each.at.with(innerTransaction)]}[each.at.kind()]
-			if isPrivate(tx) {
-				fmt.Fprintf(out, `{"own":[%s,%s,%s]}`+"\n", gjson.Get(outer, "hash").Raw, tx, each.json)
-			}
-			return true
-		})
+		err = s.scan(0, startOf(s.Last+1), ownWriter(out))
 	}
 	if err != nil {
 		err = fmt.Errorf("%s: %w", path, err)

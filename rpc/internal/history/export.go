@@ -16,7 +16,12 @@ const (
 )
 
 // An Export names a node of the old network, and the files to write. One of them may be empty.
-type Export struct{ Node, Public, Private string }
+type Export struct {
+	Node, Public, Private string
+	DataDir               string // of the node, if it is known
+}
+
+func (e Export) source() source { return source{connect(e.Node), &database{directory: e.DataDir}} }
 
 // Exported is the result of an export. The counts are those of this run.
 type Exported struct {
@@ -30,7 +35,7 @@ type Exported struct {
 
 // Run appends the blocks that the files lack, up to the node's latest. They keep what was read before an error.
 func (e Export) Run(ctx context.Context, progress Progress) (result Exported, err error) {
-	node := connect(e.Node)
+	node := e.source()
 	latest, err := node.ask(ctx, "eth_getBlockByNumber", `"latest",false`)
 	if err != nil {
 		return result, err
@@ -52,7 +57,7 @@ func (e Export) Run(ctx context.Context, progress Progress) (result Exported, er
 		if _, err := w.before.isFrom(accounts); err != nil {
 			return result, fmt.Errorf("%s: %w; name a new file", path, err)
 		}
-		if err := w.resume(ctx, node); err != nil {
+		if err := w.resume(ctx, node.oldNode); err != nil {
 			return result, fmt.Errorf("%s: %w", path, err)
 		}
 		writers, next = append(writers, w), min(next, w.next)
@@ -117,7 +122,7 @@ func (w *writer) resume(ctx context.Context, node oldNode) error {
 }
 
 // each visits the blocks from one number to before another, while the next ones are fetched.
-func (n oldNode) each(ctx context.Context, from, to uint64, withPrivate bool, visit func(*fetched) error) error {
+func (n source) each(ctx context.Context, from, to uint64, withPrivate bool, visit func(*fetched) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type outcome struct {

@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -61,7 +62,11 @@ func accountOf(node string) common.Address { return common.BytesToAddress([]byte
 func replay(t *testing.T, node string, head uint64, changes ...string) string {
 	answers := map[string]string{}
 	for _, each := range recorded.Get(node).Array() {
-		answers[each.Get("0").Str+each.Get("1.0").Str] = strings.NewReplacer(changes...).Replace(each.Get("2").Raw)
+		answer := each.Get("2").Raw
+		if changed := strings.NewReplacer(changes...).Replace(answer); changed == "null" || !slices.Contains(changes, "null") {
+			answer = changed // only a whole answer becomes null
+		}
+		answers[each.Get("0").Str+each.Get("1.0").Str] = answer
 	}
 	answers["eth_getBlockByNumberlatest"] = answers[fmt.Sprintf("eth_getBlockByNumber%#x", head)]
 	answers["eth_accounts"] = fmt.Sprintf(`["%v"]`, accountOf(node))
@@ -82,7 +87,7 @@ func replay(t *testing.T, node string, head uint64, changes ...string) string {
 }
 
 func exportTo(directory, node string) (Exported, error) {
-	return Export{node, filepath.Join(directory, "public.history"), filepath.Join(directory, "ours.history")}.Run(context.Background(), silent)
+	return Export{node, filepath.Join(directory, "public.history"), filepath.Join(directory, "ours.history"), directory}.Run(context.Background(), silent)
 }
 
 func add(s *Store, path string) error {
@@ -190,11 +195,13 @@ func TestKilledExportContinuesAndAnswersAsTheOldNodesDid(t *testing.T) {
 
 func TestExportRefusesAnswersThatNoHeaderProves(t *testing.T) {
 	receipt := recorded.Get(`party.#(0=="eth_getTransactionReceipt").2`).Raw
+	tx := recorded.Get(`party.#(0=="eth_getTransactionByHash").2`).Raw
 	for want, change := range map[string][]string{
 		"the header of block":   {`"gasUsed":"0x0"`, `"gasUsed":"0x1"`},
 		"transaction 0 of":      {`"value":"0x0"`, `"value":"0x1"`},
 		"the receipts of block": {`"data":"0x"`, `"data":"0x01"`},
-		"--txlookuplimit 0":     {receipt, "null"},
+		"--txlookuplimit 0":     {receipt, "null", tx, "null"},
+		"with --datadir":        {receipt, "null"},
 	} {
 		_, err := exportTo(t.TempDir(), replay(t, "party", last, change...))
 		wantError(t, err, want)
@@ -226,9 +233,11 @@ func TestPrivateFileOfAnotherNodeIsRefusedAndCanBeReplaced(t *testing.T) {
 		how.accounts = []common.Address{accountOf("party")}
 		return n.Add(content, how, silent)
 	}
-	_, err = offer(others, Offer{})
-	wantError(t, err, "another node")
-	must(offer(others, Offer{Trusted: true}))
+	for _, how := range []Offer{{}, {Trusted: true}} {
+		_, err = offer(others, how)
+		wantError(t, err, "another node")
+	}
+	must(offer(others, Offer{Forced: true}))
 	_, err = offer(recordedIn, Offer{}) // it names no account
 	wantError(t, err, "has another private history")
 	if !must(offer(own, Offer{})).Changed || must(offer(own, Offer{})).Changed {

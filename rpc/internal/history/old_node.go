@@ -28,6 +28,8 @@ const (
 	answerTimeout = 5 * time.Minute
 	// notRun is GoQuorum's error for a privacy marker whose private transaction did not run on the node.
 	notRun = "could not find receipt for private transaction"
+	// crashed is its error for a receipt if a private transaction follows one of its privacy markers in the block.
+	crashed = "method handler crashed"
 )
 
 // An oldNode sends a message to a node of the old network, and returns the answer.
@@ -86,7 +88,7 @@ func (n oldNode) askTogether(ctx context.Context, method string, params []string
 	for _, response := range gjson.ParseBytes(answer).Array() {
 		id, result := response.Get("id").Uint(), response.Get("result").Raw
 		if result == "" {
-			if message := response.Get("error.message").Str; message != notRun {
+			if message := response.Get("error.message").Str; message != notRun && (message != crashed || method != "eth_getTransactionReceipt") {
 				return nil, &jsonrpc.Error{Message: cmp.Or(message, "no result")}
 			}
 			result = "null"
@@ -109,14 +111,21 @@ func (n oldNode) accounts(ctx context.Context) (accounts []common.Address) {
 	return accounts
 }
 
+// A source is a node of the old network with its database.
+type source struct {
+	oldNode
+	database *database
+}
+
 // A fetched block is proven, and has the answers that only this node gives.
 type fetched struct {
 	block
 	private []item
+	stored  []*storedReceipt // if the node gave no receipts
 }
 
 // fetch reads the blocks from one number to before another.
-func (n oldNode) fetch(ctx context.Context, from, to uint64, withPrivate bool) ([]fetched, error) {
+func (n source) fetch(ctx context.Context, from, to uint64, withPrivate bool) ([]fetched, error) {
 	var numbers, hashes []string
 	for number := from; number < to; number++ {
 		numbers = append(numbers, fmt.Sprintf(`"%#x",true`, number))
@@ -140,8 +149,9 @@ func (n oldNode) fetch(ctx context.Context, from, to uint64, withPrivate bool) (
 	for i := 0; i < len(blocks) && err == nil; i++ {
 		b := &blocks[i]
 		if b.receipts, receipts = receipts[:len(b.transactions)], receipts[len(b.transactions):]; slices.Contains(b.receipts, "null") {
-			return nil, fmt.Errorf("the old node no longer finds the transactions of block %d by hash. Start it with "+
-				"--txlookuplimit 0 while the chain still makes blocks, as only a new block starts the repair; then run this again", b.number)
+			if err := n.readStoredReceipts(ctx, b); err != nil {
+				return nil, err
+			}
 		}
 		b.separate()
 		err = b.prove()
@@ -155,7 +165,7 @@ func (n oldNode) fetch(ctx context.Context, from, to uint64, withPrivate bool) (
 // separate gives the block the receipts of its header's root, and keeps the node's own ones if they differ. Public logs are
 // numbered again, as gaps would show the number of private ones.
 func (b *fetched) separate() {
-	if !slices.ContainsFunc(b.transactions, isPrivate) {
+	if b.stored == nil && !slices.ContainsFunc(b.transactions, isPrivate) {
 		return
 	}
 	var count uint64
@@ -177,7 +187,7 @@ func (b *fetched) separate() {
 }
 
 // fetchPrivate adds the payloads, and the transactions and receipts inside privacy markers.
-func (n oldNode) fetchPrivate(ctx context.Context, blocks []fetched) (err error) {
+func (n source) fetchPrivate(ctx context.Context, blocks []fetched) (err error) {
 	blockOf := func(i item) *fetched { return &blocks[i.at.block()-blocks[0].number] }
 	// add asks for one field of each transaction. It returns the answers, and the transactions that have one.
 	add := func(k kind, method, field string, transactions []item) (found, having []item) {
@@ -211,8 +221,10 @@ func (n oldNode) fetchPrivate(ctx context.Context, blocks []fetched) (err error)
 	markers := slices.DeleteFunc(own, func(tx item) bool { return isPrivate(tx.json) })
 	inner, markers := add(innerTransaction, "eth_getPrivateTransactionByHash", "hash", markers)
 	add(innerPayload, "eth_getQuorumPayload", "input", inner)
+	markers = slices.DeleteFunc(markers, func(tx item) bool { return blockOf(tx).stored != nil })
 	add(innerReceipt, "eth_getPrivateTransactionReceipt", "hash", markers)
 	for i := range blocks {
+		err = cmp.Or(err, n.addStoredInner(&blocks[i]))
 		blocks[i].addPrivateHeader()
 	}
 	return err

@@ -248,10 +248,10 @@ func (s *Store) checkPublic(f *file, offer Offer, progress Progress) error {
 	return err
 }
 
-// checkOwner keeps out another node's private file, with which this node would silently lack its own logs. The operator's
-// word is enough for a first file, as a member may have moved without its accounts.
+// checkOwner keeps out another node's private file, with which this node would silently lack its own logs. A member that has
+// moved without its accounts forces its file.
 func checkOwner(f *file, offer Offer, replaces bool) error {
-	if offer.Forced || offer.Trusted && !replaces {
+	if offer.Forced {
 		return nil
 	}
 	isOwn, err := f.isFrom(offer.accounts)

@@ -19,6 +19,13 @@ if TYPE_CHECKING:
 
 _OUTPUT = click.Path(path_type=Path, dir_okay=False)
 
+datadir_option = click.option(
+    "--datadir",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    metavar="DIR",
+    help="GoQuorum's data directory or a copy, for blocks with several privacy markers.  [default: that of geth.ipc]",
+)
+
 
 @click.command("history")
 @click.option("--rpc", "url", required=True, metavar="URL", help="The old node: an HTTP URL, or the path of geth.ipc.")
@@ -30,8 +37,9 @@ _OUTPUT = click.Path(path_type=Path, dir_okay=False)
     metavar="FILE",
     help="Also write the node's private receipts, logs and payloads. This file is not encrypted.",
 )
+@datadir_option
 @json_option
-def export_history(url: str, public: Path, private: Path | None, as_json: bool) -> None:
+def export_history(url: str, public: Path, private: Path | None, datadir: Path | None, as_json: bool) -> None:
     """Write the blocks, transactions, receipts and logs of a GoQuorum or Clique node to a file, for a migration.
 
     The old network continues meanwhile. Each block is checked against its header. A further run adds only the blocks
@@ -46,7 +54,7 @@ def export_history(url: str, public: Path, private: Path | None, as_json: bool) 
     if private and private.resolve() == public.resolve():
         raise UsageError("--output and --private-output name the same file")
     with ProgressLine(quiet=as_json) as progress:
-        result = asyncio.run(history.export_history(parse_endpoint(url), public, private, progress))
+        result = asyncio.run(history.export_history(parse_endpoint(url), public, private, progress, datadir=datadir))
     if as_json:
         files = {"file": str(public.absolute()), "private_file": private and str(private.absolute())}
         print_json(asdict(result) | files)

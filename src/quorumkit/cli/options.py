@@ -435,7 +435,7 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> OpenNetwork:
     """Opens the network that the values of `spec_options` describe. Writes only the mnemonic, `genesis.state`, and
     the keys that a member brings."""
-    from quorumkit.migration.first_state import default_fields, warnings_about, warnings_about_alloc
+    from quorumkit.migration.first_state import default_fields, keeps_chain_id, warnings_about, warnings_about_alloc
     from quorumkit.model.directory_lock import locked
     from quorumkit.model.network import node_names
     from quorumkit.model.spec_warnings import cautions, ignored_fields
@@ -465,11 +465,8 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     _check_programs(spec, programs)
     is_new = not directory.is_made()
     _check_chain_id(spec.chain_id, is_new=is_new)
-    if is_new and spec.member is not None and spec.chain_id == type(spec).model_fields["chain_id"].default:
-        warn(
-            f"test networks have the chain id {spec.chain_id} too, so their transactions are valid on this ledger; it"
-            " can never be changed, so found a real ledger with a --chain-id of its own"
-        )
+    if is_new and not (state and keeps_chain_id(state, spec)):
+        _advise_on_chain_id(spec)
     empty_manager = empty_manager_problem(directory.spec) if directory.spec.exists() else None
     for problem in filter(None, [*spec.genesis.mistyped_accounts, *ignored_fields(spec), empty_manager]):
         if is_new:
@@ -506,8 +503,17 @@ def _check_chain_id(chain_id: int, *, is_new: bool) -> None:
         if is_new:
             raise UsageError(problem, hint="use a smaller chain id: it can never be changed")
         warn(problem)
-    if is_new and (danger := chain_id_taken(chain_id)):
+
+
+def _advise_on_chain_id(spec: NetworkSpec) -> None:
+    """Warns of a chain id that other networks have too, for a network that can still choose another."""
+    if danger := chain_id_taken(spec.chain_id):
         warn(danger)
+    if spec.member is not None and spec.chain_id == type(spec).model_fields["chain_id"].default:
+        warn(
+            f"test networks have the chain id {spec.chain_id} too, so their transactions are valid on this ledger; it"
+            " can never be changed, so found a real ledger with a --chain-id of its own"
+        )
 
 
 def _mnemonic(value: str | None) -> str | None:

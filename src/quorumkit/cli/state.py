@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.history import export_history
+from quorumkit.cli.history import datadir_option, export_history
 from quorumkit.cli.migrate import filler_words, parse_address, print_findings, time_choices, time_options
 from quorumkit.cli.options import Renamed, WholeRange, directory_argument, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
@@ -214,6 +214,7 @@ def chain(directory: NetworkDirectory, *, to: Path, as_json: bool) -> None:
 @click.option(
     "--history", type=_FILE, metavar="FILE", help="With --tm: the node's private history, to read only later blocks."
 )
+@datadir_option
 @click.option("--contract", "contracts", multiple=True, metavar="ADDRESS", help="With --private: only this contract.")
 @time_options
 @json_option
@@ -231,6 +232,7 @@ def state(
     tm_tls_cert: Path | None,
     tm_tls_key: Path | None,
     history: Path | None,
+    datadir: Path | None,
     contracts: Sequence[str],
     convert_times: Sequence[str],
     keep_times: Sequence[str],
@@ -273,6 +275,7 @@ def state(
                 private=private,
                 manager=manager,
                 history=history,
+                datadir=datadir,
                 contracts=contracts,
                 times=times,
                 as_json=as_json,
@@ -299,7 +302,7 @@ def _old_manager(tm: str | None, *tls_files: Path | None) -> OldManager | None:
     if not (tm or "").strip().lower().startswith("https://"):
         refuse_unused("without --tm https://…", "tm_tls_ca", "tm_tls_cert", "tm_tls_key")
     if not tm:
-        refuse_unused("without --tm", "history")
+        refuse_unused("without --tm", "history", "datadir")
         return None
     return OldManager(parse_endpoint(tm, "tm.ipc"), client_tls(*tls_files) if any(tls_files) else None)
 
@@ -313,6 +316,7 @@ async def _export_url(
     private: bool,
     manager: OldManager | None,
     history: Path | None,
+    datadir: Path | None,
     contracts: Sequence[str],
     times: TimeChoices,
     as_json: bool,
@@ -328,7 +332,7 @@ async def _export_url(
     name = shown_urls([endpoint])[endpoint] if isinstance(endpoint, str) else str(endpoint)
     findings: list[Finding] = []
     with ProgressLine(quiet=as_json) as progress:
-        async with connect(endpoint, name) as node:
+        async with connect(endpoint, name, datadir) as node:
             if private:
                 exported = await export_private(node, to, height, progress, manager=manager, history=history, only=only)
             else:
@@ -344,15 +348,22 @@ async def _export_url(
         warn(f"no network can begin with this file yet, as {undecided_words(undecided)}")
     if not private and form == "state":
         print_line(filler_words(exported.block + 1))
-    if private and not manager and not contracts:
+    if known and not manager and not contracts:
         warn("without --tm the file has no parties, so `migrate` needs --parties for your contracts")
-    if manager:
+    if manager and known:
         print_line(
             f"{sum(known)} of {len(known)} contracts have their parties: a node knows those of the contracts it created"
         )
     if later:
         warn(f"{later} transaction(s) after block {exported.block} are not in the file")
+    if private and not known:
+        print_done(
+            f"{name} has no private contracts after block {exported.block}, so {exported.file} has none to import"
+        )
+        return
+    # A private state also has accounts without code, which do not move.
+    what = f"{len(known)} private contract(s)" if private else f"{exported.accounts} accounts"
     print_done(
-        f"{exported.accounts} {'private ' if private else ''}accounts and {exported.slots} storage slots after block "
-        f"{exported.block}, verified by their root, in {exported.file}"
+        f"{what} and {exported.slots} storage slots after block {exported.block}, verified by their root, "
+        f"in {exported.file}"
     )

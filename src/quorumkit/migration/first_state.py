@@ -33,6 +33,12 @@ def default_fields(export: Path, *, is_member: bool, first_block: int | None = N
     return fields | ({"genesis.node_balance": 0} if is_member else {})  # nobody gets ether by founding
 
 
+def keeps_chain_id(export: Path, spec: NetworkSpec) -> bool:
+    """Returns whether a network continues the chain of an export, whose applications need its chain id."""
+    continues = origin_of(export).goquorum or spec.genesis.first_block > 1
+    return continues and read_header(export).chain_id == spec.chain_id
+
+
 def warnings_about(export: Path, spec: NetworkSpec) -> list[str]:
     """Says what the contracts of a checked export lose in a network with this spec."""
     header, warnings = read_header(export), []

@@ -23,6 +23,7 @@ import orjson
 from quorumkit.engines.base import installer_of
 from quorumkit.engines.binaries import only_for
 from quorumkit.errors import NodeError, UsageError
+from quorumkit.migration.old_node import OldNode
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.engine import engine_profile
 from quorumkit.model.node_directory import NodeDirectory
@@ -82,27 +83,29 @@ class AddedHistory:
 
 
 async def export_history(
-    endpoint: str | Path, public: Path | None, private: Path | None, progress: Progress
+    endpoint: str | Path, public: Path | None, private: Path | None, progress: Progress, *, datadir: Path | None = None
 ) -> ExportedHistory:
-    """Creates or continues the files, up to the old node's latest block.
+    """Creates or continues the files, up to the old node's latest block. For `datadir` see `OldNode`.
 
     Raises:
         NodeError: the node fails, or a file is of another chain.
     """
-    with contextlib.ExitStack() as stack:
-        if isinstance(endpoint, Path):
-            endpoint = str(stack.enter_context(_short_path(endpoint)))
-        request = {"node": endpoint, "public": str(public or ""), "private": str(private or "")}
+    with _naming(endpoint, datadir) as node:
+        request = node | {"public": str(public or ""), "private": str(private or "")}
         [line] = [each async for each in _run(request, progress)]
     return ExportedHistory(**line["result"])
 
 
 @contextlib.contextmanager
-def _short_path(socket: Path) -> Iterator[Path]:
-    """Yields a link to a socket, whose own path may be too long for another process to connect."""
+def _naming(endpoint: str | Path, datadir: Path | None) -> Iterator[dict[str, Any]]:
+    """Yields the fields that name an old node in a request. A socket gets a link, as its own path may be too long for
+    another process to connect."""
+    if isinstance(endpoint, str):
+        yield {"node": endpoint, "datadir": str(datadir or "")}
+        return
     with tempfile.TemporaryDirectory(prefix="quorumkit-") as folder:
-        (link := Path(folder) / socket.name).symlink_to(socket.absolute())
-        yield link
+        (link := Path(folder) / endpoint.name).symlink_to(endpoint.absolute())
+        yield {"node": str(link), "datadir": str(datadir or endpoint.parent)}
 
 
 def list_private(history: Path, progress: Progress) -> AsyncGenerator[dict[str, Any]]:
@@ -111,7 +114,16 @@ def list_private(history: Path, progress: Progress) -> AsyncGenerator[dict[str, 
     return _run({"list": str(history)}, progress)
 
 
-async def _run(request: dict[str, str], progress: Progress) -> AsyncGenerator[dict[str, Any]]:
+async def list_private_of_node(
+    node: OldNode, first: int, last: int, progress: Progress
+) -> AsyncGenerator[dict[str, Any]]:
+    """Is like `list_private` for some blocks of a node, also for those of which it gives no receipts."""
+    with _naming(node.endpoint, node.datadir) as request:
+        async for line in _run(request | {"blocks": [first, last]}, progress):
+            yield line
+
+
+async def _run(request: dict[str, Any], progress: Progress) -> AsyncGenerator[dict[str, Any]]:
     version, chosen = engine_profile("geth", "bft").default_version, read_path_variable("QUORUMKIT_ENGINE_BINARY")
     installer = only_for((), installer_of("geth", "bft"))
     server = installer.install(version, override=chosen, progress=progress).helpers["quorumkit-rpc"]
@@ -182,7 +194,7 @@ async def add_history(
     forced: bool = False,
 ) -> list[AddedHistory]:
     """Gives files to running nodes. Each node checks all blocks against their headers, unless the files are `trusted`.
-    Only a `forced` file replaces its private history without naming one of its accounts.
+    It takes a private file that names another node's account only if that is `forced`.
 
     Raises:
         UsageError: the network takes no history, or a private one would reach several nodes.

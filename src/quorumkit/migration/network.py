@@ -355,7 +355,8 @@ def _export_directory(new: NetworkDirectory, *, dry_run: bool) -> Iterator[Path]
 
 
 def _connect(old: OpenNetwork, node: Node) -> contextlib.AbstractAsyncContextManager[old_node.OldNode]:
-    return old_node.connect(old.platform.route(node.name).client_socket or node.endpoints.rpc_url, node.name)
+    endpoint = old.platform.route(node.name).client_socket or node.endpoints.rpc_url
+    return old_node.connect(endpoint, node.name, network_history.datadir_of(old, node.name))
 
 
 async def _export_private(

@@ -18,6 +18,11 @@ def _folder(new: NetworkDirectory) -> Path:
     return new.state / "history"
 
 
+def datadir_of(old: OpenNetwork, name: str) -> Path:
+    """Returns the data directory of an old node's client."""
+    return old.directory.node(name) / "data"
+
+
 async def export_all(old: OpenNetwork, new: NetworkDirectory, source: str | None, progress: Progress) -> int:
     """Continues the public history from the node `source`, and each node's private one. Returns the last block that
     all files have. Raises NodeError."""
@@ -28,7 +33,8 @@ async def export_all(old: OpenNetwork, new: NetworkDirectory, source: str | None
         endpoint = old.platform.route(node.name).client_socket or node.endpoints.rpc_url
         try:
             if public or private:
-                blocks.append((await export_history(endpoint, public, private, progress)).block)
+                datadir = datadir_of(old, node.name)
+                blocks.append((await export_history(endpoint, public, private, progress, datadir=datadir)).block)
         except NodeError as error:
             raise NodeError(f"{node.name}: {error.message}", hint="--no-history moves only the state") from None
     return min(blocks)
@@ -45,7 +51,7 @@ async def add_all(network: OpenNetwork, progress: Progress) -> None:
     await add_history(network, network.own, [_folder(network.directory) / _PUBLIC], progress, trusted=True)
     for name in network.own:
         if private := private_history(network.directory, name):
-            await add_history(network, [name], [private], progress, trusted=True)
+            await add_history(network, [name], [private], progress, trusted=True, forced=True)
 
 
 def discard(new: NetworkDirectory) -> None:

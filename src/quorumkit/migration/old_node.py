@@ -39,6 +39,9 @@ class OldNode:
     endpoint: str | Path
     """The node's HTTP URL or unix socket."""
     rpc: Rpc
+    datadir: Path | None = None
+    """Its data directory, if that is not the folder of its socket. GoQuorum gives no receipts for a block in which
+    other private transactions follow one of its privacy markers, so these are read from its database."""
 
     async def header(self, height: int | None) -> StateHeader:
         """Returns the block with this number, or the latest block.
@@ -132,7 +135,7 @@ class OldNode:
 
 
 @contextlib.asynccontextmanager
-async def connect(endpoint: str | Path, name: str) -> AsyncIterator[OldNode]:
+async def connect(endpoint: str | Path, name: str, datadir: Path | None = None) -> AsyncIterator[OldNode]:
     """Connects to a node by its HTTP URL or unix socket."""
     rpc: Rpc
     if isinstance(endpoint, Path):
@@ -140,7 +143,7 @@ async def connect(endpoint: str | Path, name: str) -> AsyncIterator[OldNode]:
     else:
         rpc = HttpRpc(endpoint, where=name)
     async with rpc:
-        yield OldNode(name, endpoint, rpc)
+        yield OldNode(name, endpoint, rpc, datadir)
 
 
 def parse_endpoint(text: str, socket: str = "geth.ipc") -> str | Path:

@@ -7,6 +7,7 @@ that its own transactions created, and the other parties learn them from its pro
 from __future__ import annotations
 
 import contextlib
+import re
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping
@@ -19,7 +20,7 @@ from quorumkit.ethereum.accounts import contract_address
 from quorumkit.ethereum.hashing import keccak256_hex
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.migration.bytecode import CALL, CALLCODE, CREATE, CREATE2, DELEGATECALL, analyse
-from quorumkit.migration.history import list_private
+from quorumkit.migration.history import list_private, list_private_of_node
 from quorumkit.migration.old_manager import RIGHT_PORT, OldManager, key_in
 from quorumkit.migration.old_node import OldNode
 from quorumkit.util.reporting import Progress
@@ -31,10 +32,15 @@ again for each transaction. The remaining children need `--parties`."""
 _RECENT = 10_000  # transactions among which the node's own last one is searched
 _PRIVATE_V = ("0x25", "0x26")
 _MARKER = "0x" + "7a".rjust(40, "0")
+_NO_RECEIPT = re.compile("could not find receipt|method handler crashed")
 _CAN_CREATE = {CREATE, CREATE2, CALL, CALLCODE, DELEGATECALL}
 # Events of GoQuorum's ContractExtender. The first two words of both are the contract and the offset of a text.
 _EXTENSION_PROPOSED = keccak256_hex(b"NewContractExtensionContractCreated(address,string,address)")
 _STATE_SHARED = keccak256_hex(b"StateShared(address,string,string)")
+
+
+class _NoReceiptError(Exception):
+    """The node knows a transaction, but gives no receipt for it; see `OldNode.datadir`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,15 +125,30 @@ class PartySearch:
                     if last["block"] and (await self.node.header(last["block"])).block_hash != last["block_hash"]:
                         raise UsageError(f"{self.history} is of another chain than {self.node.name}")
                     continue
-                outer, fields, receipt = line["own"]
-                if (number := int(receipt["blockNumber"], 16)) <= self.height:
-                    self.progress(f"reading {self.history.name}", number, self.height)
-                    yield _Private(outer, fields["to"], fields["input"]), receipt
+                if listed := self._listed(line, self.history.name):
+                    yield listed
+        source = f"the blocks of {self.node.name}"
         async for block in self.node.blocks(first, self.height, full=True):
-            self.progress(f"reading the blocks of {self.node.name}", int(block["number"], 16), self.height)
-            for outer in block["transactions"]:
-                if found := await self._read(outer):
-                    yield found
+            self.progress(f"reading {source}", number := int(block["number"], 16), self.height)
+            try:
+                found = [await self._read(outer) for outer in block["transactions"]]
+            except _NoReceiptError:  # the export of a history can read these, and needs the index only from here on
+                async for line in list_private_of_node(self.node, number, self.height, self.progress):
+                    if listed := self._listed(line, source):
+                        yield listed
+                return
+            for each in filter(None, found):
+                yield each
+
+    def _listed(self, line: Mapping[str, Any], source: str) -> tuple[_Private, Mapping[str, Any]] | None:
+        """Reads a line of `list_private`. Returns None unless it has a transaction up to `height`."""
+        if "own" not in line:
+            return None
+        outer, fields, receipt = line["own"]
+        if (number := int(receipt["blockNumber"], 16)) > self.height:
+            return None
+        self.progress(f"reading {source}", number, self.height)
+        return _Private(outer, fields["to"], fields["input"]), receipt
 
     async def _read(self, outer: Mapping[str, Any]) -> tuple[_Private, Mapping[str, Any]] | None:
         rpc, fields, receipts = self.node.rpc, outer, "eth_getTransactionReceipt"
@@ -138,7 +159,14 @@ class PartySearch:
                 await self._require_index(outer["hash"])
         if not fields or fields["v"] not in _PRIVATE_V or (fields["to"] and not await self._keys(fields["input"])):
             return None
-        receipt = await rpc.call(receipts, outer["hash"])
+        try:
+            receipt = await rpc.call(receipts, outer["hash"])
+        except RpcError as error:
+            if not _NO_RECEIPT.search(error.message):
+                raise
+            receipt = None
+        if receipt is None and await self._is_indexed(outer["hash"]):
+            raise _NoReceiptError
         if receipt is None:  # GoQuorum forgets hashes after 2,350,000 blocks, but keeps the logs
             try:
                 logs = await rpc.call("eth_getLogs", {"blockHash": outer["blockHash"]})
@@ -151,8 +179,11 @@ class PartySearch:
             }
         return _Private(outer["hash"], fields["to"] and fields["to"].lower(), fields["input"]), receipt
 
+    async def _is_indexed(self, transaction: str) -> bool:
+        return await self.node.rpc.call("eth_getTransactionByHash", transaction) is not None
+
     async def _require_index(self, transaction: str) -> None:
-        if await self.node.rpc.call("eth_getTransactionReceipt", transaction) is None:
+        if not await self._is_indexed(transaction):
             raise NodeError(
                 f"{self.node.name} no longer finds {transaction} by its hash, which may have created a contract",
                 hint="start it with --txlookuplimit 0 while the chain still makes blocks, as only a new block starts "

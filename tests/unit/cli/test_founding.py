@@ -7,6 +7,7 @@ from quorumkit.cli.main import cli, run
 from quorumkit.errors import CorruptFileError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.platforms.identities import keep_join_secret
+from support.old_history import RECORDED
 
 FOUNDER = ["--member", "bank", "--host", "127.0.0.1"]
 
@@ -17,6 +18,13 @@ FOUNDER = ["--member", "bank", "--host", "127.0.0.1"]
 def test_founder_hears_of_the_default_chain_id(tmp_path, options, warns):
     result = CliRunner().invoke(cli, ["init", str(tmp_path / "ledger"), "-n", "1", *options])
     assert (result.exit_code, "a --chain-id of its own" in " ".join(result.output.split())) == (0, warns)
+
+
+@pytest.mark.parametrize(("options", "warns"), [([], False), (["--chain-id", "10"], True)])
+def test_founder_of_a_migrated_ledger_is_not_told_to_change_its_chain_id(tmp_path, options, warns):
+    words = ["init", str(tmp_path / "ledger"), "-n", "1", *FOUNDER, "--alloc", str(RECORDED / "public.state")]
+    result = CliRunner().invoke(cli, [*words, *options])
+    assert (result.exit_code, "--chain-id" in result.output) == (0, warns)
 
 
 def test_lost_join_secret_is_never_a_new_one(tmp_path):
