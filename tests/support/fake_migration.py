@@ -97,6 +97,9 @@ class FakeGoQuorum(DebugApi):
         to = self.children[transaction][0] if transaction in self.children else None
         return {"to": to, "v": "0x25", "hash": transaction, "input": transaction}
 
+    def eth_getTransactionByHash(self, transaction: str) -> dict[str, Any]:
+        return {"hash": transaction}
+
     def eth_getPrivateTransactionByHash(self, marker: str) -> dict[str, Any]:
         return self._private(marker)
 

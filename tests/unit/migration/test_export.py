@@ -64,6 +64,12 @@ def test_export_asks_for_no_storage_that_it_does_not_need(export, node):
     assert (node.debug_dumpBlock.call_count, node.debug_dumpAddress.call_count) == (1, 1)
 
 
+def test_export_of_a_non_party_says_that_it_has_no_contracts(export, node):
+    node.private = {address(1): Account(nonce=1)}  # of a private contract, it has only an empty account
+    report = export("--private", "--tm", "tm.ipc").out
+    assert ("has no private contracts" in report, " 0 " in report, "accounts" in report) == (True, False, False)
+
+
 def test_selected_contract_is_exported_alone(export):
     assert export("--private", "--contract", CONTRACTS["child"], "--to", "one").code == 0
     assert contracts_in(Path("one")).keys() == {CONTRACTS["child"]}
@@ -188,6 +194,7 @@ def test_forgotten_deployment_has_its_parties_and_a_forgotten_factory_call_is_an
     node.private, node.deployments = {created: PUBLIC[address(20)]}, {created: KEYS}
     node._private = lambda sent: plain(sent) | {"from": address(1), "nonce": "0x7", "blockHash": "0x1"}
     node.eth_getTransactionReceipt, node.eth_getLogs = lambda _: None, lambda _: []
+    node.eth_getTransactionByHash = lambda _: None
 
     assert "1 of 1 contracts have their parties" in export("--private", "--tm", "tm.ipc").out
 
