@@ -111,9 +111,11 @@ class WaitTimeoutError(QuorumkitError):
 
 HIDDEN = "***"
 
-_USER = re.compile(r"(?P<scheme>\b(?!enode\b)[A-Za-z][A-Za-z0-9+.-]*://)(?P<user>[^\s:/@\"'<>]*)(?P<rest>[^\s\"'<>]*)@")
+_USER = re.compile(
+    r"(?P<scheme>\b(?!enode\b)[A-Za-z][A-Za-z0-9+.-]*://)(?!USER@HOST\b)(?P<user>[^\s:/@\"'<>]*)(?P<rest>[^\s\"'<>]*)@"
+)
 """Matches everything before the last @ of a URL, as a password may contain characters with a special meaning. Does not
-match enode URLs, which have a public key there."""
+match enode URLs, which have a public key there, nor the placeholders in our own messages."""
 
 _PARAMETER = re.compile(
     r"(?P<name>[?&](?:[a-z_-]*(?:key|token|secret|passw(?:or)?d|auth|signature|sig)[a-z_-]*)=)[^&\s\"'<>#]+",

@@ -72,7 +72,7 @@ def test_member_switches_after_all_have_upgraded_and_switches_back(tmp_path):
         assert own_status(bank)["pid"] == pid
         insurer.down()
         bank.down()  # as a pod does, the node starts with the new spec and without that check
-        assert "might cut off insurer" in quorumkit("up", bank.path).err
+        assert "no answer from insurer" in quorumkit("up", bank.path).err
 
         insurer.release = None
         insurer.up()
@@ -85,10 +85,18 @@ def test_member_switches_after_all_have_upgraded_and_switches_back(tmp_path):
         bank.on_node("members deny", "insurer")
         until_problem(insurer, "link_down", f"bank at {host_of(bank)}:{PORT} (it has denied")
         assert own_status(insurer)["peers"] == 0
-        with pytest.raises(RpcError, match="no link to bank: it has denied") as failed:
+        with pytest.raises(RpcError, match=r"(?<!502 )this node's link cannot reach bank: it has denied") as failed:
             send(insurer, [bank], data=cells.CREATION)
         assert ":955" not in f"{failed.value} {problems(insurer)} {problems(bank)}"
         bank.on_node("members allow", "insurer")
+
+        switch(insurer, port=PORT)
+        host, pid = host_of(insurer), own_status(insurer)["pid"]
+        edit_spec(insurer, "member", host="localhost")  # with a name it would listen on the bank's address too
+        assert f"has port {PORT} on {host_of(bank)}" in " ".join(quorumkit("up", insurer.path, "--restart").err.split())
+        assert own_status(insurer)["pid"] == pid
+        edit_spec(insurer, "member", host=host)
+        switch(insurer, port=0)
 
         switch(bank, port=0)
         assert ports_of(bank) == before
@@ -117,6 +125,7 @@ def test_certificates_and_proxy_password_change_without_a_restart(tmp_path, requ
         proxy = {"proxy": f"http://ledger@{host_of(bank)}:3128", "proxy_password_file": str(password)}
         password.write_text(PASSWORD)
         assert "requires a valid certificate of its authority" in join(**proxy).err
+        assert "subject alternative name" in join(**proxy, **files_for("insurer", None)).err
         joined = join(**proxy, **files_for("insurer", host))
         assert (joined.code, ports_of(insurer)) == (0, {PORT}), joined.err
 
@@ -127,6 +136,11 @@ def test_certificates_and_proxy_password_change_without_a_restart(tmp_path, requ
         renewed = (tmp_path / "bank.pem").read_text()
         eventually(lambda: ssl.get_server_certificate((host_of(bank), PORT)) == renewed, "the renewal", pause=0.5)
         assert link.is_running()
+
+        files_for("bank", None)
+        until_problem(bank, "link_files", "subject alternative name")
+        eventually(lambda: "refuses the certificate" in quorumkit("check", bank.path, "--timeout", "1").out, "advice")
+        files_for("bank", host_of(bank))
 
         password.write_text("another")
         link_of(insurer).suspend()  # it is restarted as hung, and then dials with that password

@@ -32,10 +32,10 @@ def authority(folder: Path) -> Path:
     return folder
 
 
-def certify(ca: Path, folder: Path, name: str, *, address: str = "127.0.0.1", days: int = 2) -> None:
-    """Creates `NAME.key` and `NAME.pem` for an IP address, signed by the authority."""
+def certify(ca: Path, folder: Path, name: str, *, address: str | None = "127.0.0.1", days: int = 2) -> None:
+    """Creates `NAME.key` and `NAME.pem` for an IP address, or with only a common name, signed by the authority."""
     _openssl(folder, "req", *_KEY, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.csr")
-    (folder / "names").write_text(f"subjectAltName = IP:{address}\n")
+    (folder / "names").write_text(f"subjectAltName = IP:{address}\n" if address else "basicConstraints = CA:FALSE\n")
     signer = ("-CA", str(ca / "ca.pem"), "-CAkey", str(ca / "ca.key"), "-CAcreateserial", "-days", str(days))
     _openssl(folder, "x509", "-req", *signer, "-extfile", "names", "-in", f"{name}.csr", "-out", f"{name}.pem")
 

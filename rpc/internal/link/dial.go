@@ -1,7 +1,6 @@
 package link
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -9,35 +8,33 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
-	"net/url"
 	"os"
 	"syscall"
 	"time"
 )
 
-const (
-	handshakeTimeout = 10 * time.Second // for all steps until a connection carries streams
-	maxProxyAnswer   = 64 << 10
-)
+// handshakeTimeout is the time for all steps until a connection carries streams.
+const handshakeTimeout = 10 * time.Second
 
 // dial connects to a member's link. Its errors are sentences for the operator.
 func (own *identity) dial(ctx context.Context, to Peer, channel string) (conn *tls.Conn, err error) {
-	dialer := net.Dialer{Deadline: time.Now().Add(handshakeTimeout)}
-	raw, err := dialer.DialContext(ctx, "tcp", cmp.Or(own.Proxy.Address, to.Address))
-	if err != nil && own.Proxy.Address != "" {
-		return nil, fmt.Errorf("the proxy %s cannot be reached (%s)", own.Proxy.Address, causeOf(err))
-	} else if err != nil {
-		return nil, errors.New(causeOf(err))
+	var raw net.Conn
+	connect := func() (err error) {
+		raw, err = own.Proxy.connect(ctx, to.Address)
+		return err
 	}
-	defer context.AfterFunc(ctx, func() { raw.Close() })()
-	raw.SetDeadline(dialer.Deadline)
-	// A proxy that inspects TLS chooses HTTP. Without that choice, it might give up before it shows its certificate.
-	conn = tls.Client(raw, own.tlsConfig(to.Host, linkProtocol, httpProtocol))
-	if err = own.Proxy.tunnel(raw, to.Address); err == nil {
-		err = own.greet(conn, to, channel)
+	if own.Proxy.Authorization == "" {
+		err = connect()
+	} else {
+		err = own.login.attempt(ctx, connect)
 	}
 	if err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { raw.Close() })()
+	// A proxy that inspects TLS chooses HTTP. Without that choice, it might give up before it shows its certificate.
+	conn = tls.Client(raw, own.tlsConfig(to.Host, linkProtocol, httpProtocol))
+	if err = own.greet(conn, to, channel); err != nil {
 		raw.Close()
 		return nil, err
 	}
@@ -45,40 +42,29 @@ func (own *identity) dial(ctx context.Context, to Peer, channel string) (conn *t
 	return conn, nil
 }
 
-// tunnel has the proxy, if there is one, connect to an address. The proxy resolves the name. Its own words are never quoted, as
-// an error page may repeat the password.
-func (p Proxy) tunnel(conn net.Conn, address string) error {
-	if p.Address == "" {
-		return nil
+// connect returns a connection to an address, through the proxy if there is one. It has the deadline of the handshake.
+func (p Proxy) connect(ctx context.Context, address string) (net.Conn, error) {
+	dialer := net.Dialer{Deadline: time.Now().Add(handshakeTimeout)}
+	raw, err := dialer.DialContext(ctx, "tcp", cmp.Or(p.Address, address))
+	if err != nil && p.Address != "" {
+		return nil, fmt.Errorf("the proxy %s cannot be reached (%s)", p.Address, causeOf(err))
+	} else if err != nil {
+		return nil, errors.New(causeOf(err))
 	}
-	request := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: address}, Host: address, Header: http.Header{}}
-	if p.Authorization != "" {
-		request.Header.Set("Proxy-Authorization", p.Authorization)
+	defer context.AfterFunc(ctx, func() { raw.Close() })()
+	if raw.SetDeadline(dialer.Deadline); p.Address != "" {
+		if err := p.tunnel(raw, address); err != nil {
+			raw.Close()
+			return nil, err
+		}
 	}
-	var response *http.Response
-	err := request.Write(conn)
-	if err == nil { // the buffer takes nothing from the tunnel, as a TLS server waits for its client
-		response, err = http.ReadResponse(bufio.NewReader(io.LimitReader(conn, maxProxyAnswer)), request)
-	}
-	if err != nil {
-		return fmt.Errorf("the proxy %s gives no valid answer in time", p.Address)
-	}
-	switch status := response.StatusCode; {
-	case status/100 == 2:
-		return nil
-	case status == http.StatusProxyAuthRequired || status == http.StatusUnauthorized:
-		return fmt.Errorf("the proxy %s requires another user or password (status %d)", p.Address, status)
-	case status >= 500:
-		return fmt.Errorf("the proxy %s cannot reach it (status %d)", p.Address, status)
-	default:
-		return fmt.Errorf("the proxy %s refuses the connection (status %d)", p.Address, status)
-	}
+	return raw, nil
 }
 
 // greet runs the dialling end of the handshake.
 func (own *identity) greet(conn *tls.Conn, to Peer, channel string) error {
 	if err := conn.Handshake(); err != nil {
-		return fmt.Errorf("the handshake of TLS 1.3 fails (%s)", causeOf(err))
+		return fmt.Errorf("the handshake of TLS 1.3 fails (%s)%s", causeOf(err), suspectOf(err, to.Host))
 	}
 	state := conn.ConnectionState()
 	issuer := fmt.Sprintf("%.200q", state.PeerCertificates[0].Issuer)
@@ -97,12 +83,25 @@ func (own *identity) greet(conn *tls.Conn, to Peer, channel string) error {
 	switch refused = cmp.Or(answer.Refusal, refused); {
 	case refused == badProof:
 		return inspected
+	case refused == badCertificate && certificateFaults[answer.Fault] != "":
+		return fmt.Errorf("it refuses this node's certificate, %s", certificateFaults[answer.Fault])
 	case refused != "":
 		return refused
 	case theirs.NodeKey != to.Key:
 		return misdirected
 	}
 	return nil
+}
+
+// suspectOf names the usual reason why a port that has taken a connection gives no handshake.
+func suspectOf(err error, host string) string {
+	switch {
+	case os.IsTimeout(err):
+		return "; a firewall may drop its first message, which takes two packets"
+	case net.ParseIP(host) != nil:
+		return "; its node may be stopped, or its balancer may route by SNI, which needs a name in its member.host"
+	}
+	return fmt.Sprintf("; its node may be stopped, or its balancer may have no route for the SNI %s", host)
 }
 
 // causeOf describes an error of the network without its addresses.

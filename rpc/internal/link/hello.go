@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/asn1"
 	"encoding/binary"
 	"encoding/hex"
@@ -54,6 +55,8 @@ type hello struct {
 	To      string  `json:"to,omitempty"`
 	Channel string  `json:"channel,omitempty"`
 	Refusal refusal `json:"refusal,omitempty"`
+	// Fault is a key of certificateFaults. It has a field of its own, as earlier releases know only the refusal.
+	Fault string `json:"fault,omitempty"`
 }
 
 // An opening is the first message of a stream. It names a service and never an address, so a member reaches nothing else.
@@ -88,6 +91,25 @@ func (r refusal) Error() string {
 		return "it is connected to a later copy of this node"
 	}
 	return "it refuses the connection"
+}
+
+// certificateFaults say what the owner of a refused certificate has to do.
+var certificateFaults = map[string]string{
+	"expired": "which has expired or is not valid yet: replace the file member.link.certificate",
+	"issuer": "which does not lead to its authority: add the certificates of the issuers to the file member.link.certificate, " +
+		"or get one from the authority that it requires",
+}
+
+// faultOf returns the key of certificateFaults for an error of checkCertificate, or "" if the other end has set no certificate.
+func faultOf(err error) string {
+	var invalid x509.CertificateInvalidError
+	var unknown x509.UnknownAuthorityError
+	if errors.As(err, &invalid) && invalid.Reason == x509.Expired {
+		return "expired"
+	} else if errors.As(err, &unknown) && unknown.Cert.Subject.CommonName != selfSignedName {
+		return "issuer"
+	}
+	return ""
 }
 
 func readCredential(signed Signed) (c credential, err error) {

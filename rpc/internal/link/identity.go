@@ -15,19 +15,23 @@ import (
 	"time"
 )
 
-// An identity is a configuration with its keys and certificates parsed. It never changes.
+// An identity is a configuration with its keys and certificates parsed. Only its login changes.
 type identity struct {
 	Config
 	credential  credential
 	key         ed25519.PrivateKey
 	certificate tls.Certificate
 	authority   *x509.CertPool
+	login       *login // at the proxy
 }
 
 // newIdentity parses a configuration. If only a renewed certificate is unusable, it returns an error together with an identity
 // that has the one from before.
 func newIdentity(config Config, before *identity) (own *identity, err error) {
-	own = &identity{Config: config}
+	own = &identity{Config: config, login: new(login)}
+	if before != nil && before.Proxy == config.Proxy {
+		own.login = before.login
+	}
 	if own.credential, err = readCredential(config.Credential); err != nil || len(config.Seed) != ed25519.SeedSize {
 		return nil, errors.New("the link's credential is not valid")
 	}
@@ -58,6 +62,8 @@ func (own *identity) continues(before *identity) bool {
 		maps.Equal(own.Services, before.Services)
 }
 
+const selfSignedName = "Quorumkit link"
+
 // selfSigned returns a certificate that only serves to encrypt, as the node key proves who has it.
 var selfSigned = sync.OnceValues(func() (tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -65,7 +71,7 @@ var selfSigned = sync.OnceValues(func() (tls.Certificate, error) {
 		return tls.Certificate{}, err
 	}
 	now := time.Now()
-	template := &x509.Certificate{Subject: pkix.Name{CommonName: "Quorumkit link"}, NotBefore: now, NotAfter: now.AddDate(10, 0, 0)}
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: selfSignedName}, NotBefore: now, NotAfter: now.AddDate(10, 0, 0)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
 })

@@ -12,7 +12,10 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 func wantHTTP(t *testing.T, conn net.Conn, status int, text string) {
@@ -55,7 +58,7 @@ func TestRemovalCutsOnlyThatMember(t *testing.T) {
 	wantClosed(t, cut)
 	wantEcho(t, kept)
 	insurer.until("denied or expelled")
-	wantHTTP(t, insurer.call("tm"), http.StatusBadGateway, "no link to bank: it has denied")
+	wantHTTP(t, insurer.call("tm"), http.StatusBadGateway, "link cannot reach bank: it has denied")
 }
 
 func TestClientWaitsForTheLink(t *testing.T) {
@@ -192,6 +195,11 @@ func TestAuthorityAndRenewal(t *testing.T) {
 	bank.apply()
 	insurer.until("requires a valid certificate")
 	wantHTTP(t, bank.visit(), http.StatusForbidden, "requires a valid certificate")
+	_, issueOther := newAuthority("Intermediate")
+	insurer.config.Certificate = issueOther("insurer.example")
+	insurer.apply()
+	insurer.until("add the certificates of the issuers")
+	wantHTTP(t, tls.Client(bank.connect(bank.address()), insurer.identity.Load().tlsConfig("")), http.StatusForbidden, "add the certificates")
 	insurer.config.Certificate = issue("insurer.example")
 	insurer.apply()
 	conn := wantGreeting(t, insurer.call("bft"), "bank")
@@ -221,7 +229,7 @@ func TestProxy(t *testing.T) {
 			fmt.Fprint(conn, "HTTP/1.1 403 Not with secret\r\n\r\n")
 		default:
 			if target, err := net.Dial("tcp", bank.address()); err == nil {
-				fmt.Fprint(conn, "HTTP/1.0 200 OK\r\n\r\n")
+				fmt.Fprint(conn, "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 200 OK\r\n\r\n")
 				splice(conn.(duplex), target.(duplex))
 			}
 		}
@@ -234,6 +242,63 @@ func TestProxy(t *testing.T) {
 	insurer.config.Peers[0].Address = "bank.example:443"
 	insurer.apply()
 	wantGreeting(t, insurer.call("bft"), "bank")
+}
+
+func TestExpiredPasswordIsTriedOnce(t *testing.T) {
+	bank, insurer := pair(t)
+	var logins atomic.Int32
+	insurer.config.Proxy = Proxy{server(t, "tcp", "127.0.0.1:0", func(conn net.Conn) {
+		http.ReadRequest(bufio.NewReader(conn))
+		logins.Add(1)
+		fmt.Fprint(conn, "HTTP/1.1 407 No\r\nProxy-Authenticate: Negotiate\r\nProxy-Authenticate: NTLM secret\r\n\r\n")
+	}), "Basic expired"}
+	insurer.add(bank, bank.address())
+	for want := int32(1); want <= 2; want++ {
+		insurer.apply() // as for each renewed credential
+		for range 10 {
+			_, err := insurer.identity.Load().dial(t.Context(), insurer.config.Peers[0], "bft")
+			if !strings.Contains(err.Error(), "offers only Negotiate and NTLM, and") {
+				t.Fatal(err)
+			}
+		}
+		if logins.Load() != want {
+			t.Fatalf("got %d logins, want %d", logins.Load(), want)
+		}
+		insurer.config.Proxy.Authorization = "Basic changed"
+	}
+}
+
+func TestLoginIsTriedAgainAfterThePauseAndWaitsForNoAbsentMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var l login
+		var tries atomic.Int32
+		for range loginPause/time.Second + 10 {
+			for range 9 {
+				go l.attempt(t.Context(), func() error {
+					tries.Add(1)
+					time.Sleep(time.Second / 2)
+					return loginError{io.EOF}
+				})
+			}
+			time.Sleep(time.Second)
+		}
+		if tries.Load() != 2 {
+			t.Errorf("got %d tries, want 2", tries.Load())
+		}
+		time.Sleep(loginPause)
+		go l.attempt(t.Context(), func() error { time.Sleep(handshakeTimeout); return io.EOF })
+		synctest.Wait()
+		if start := time.Now(); l.attempt(t.Context(), func() error { return nil }) != nil || time.Since(start) != loginLead {
+			t.Error("the second dial took", time.Since(start))
+		}
+		time.Sleep(handshakeTimeout)
+	})
+}
+
+func TestBalancerWithoutARouteIsSuspected(t *testing.T) {
+	bank, insurer := pair(t)
+	insurer.add(bank, server(t, "tcp", "127.0.0.1:0", func(net.Conn) {}))
+	insurer.until("no route for the SNI bank.example")
 }
 
 func TestInspectingProxyIsNamed(t *testing.T) {

@@ -8,14 +8,21 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 )
 
 const acceptPause = 50 * time.Millisecond
 
-// certificateRequired is a refusal in the exchange's format.
-const certificateRequired = `{"error": "certificate", "message": "its link requires a valid certificate of its authority",
-"hint": "ask that member which authority it requires, and set member.link.certificate and key"}`
+// certificateRefusal returns a refusal in the exchange's format for an error of checkCertificate.
+func certificateRefusal(err error) string {
+	const format = `{"error": "certificate", "message": %q, "hint": %q}`
+	if fault, remedy, isKnown := strings.Cut(certificateFaults[faultOf(err)], ": "); isKnown {
+		return fmt.Sprintf(format, "its link refuses this node's certificate, "+fault, remedy)
+	}
+	return fmt.Sprintf(format, "its link requires a valid certificate of its authority",
+		"ask that member which authority it requires, and set member.link.certificate and key")
+}
 
 // listen opens the port for other members, or closes it if the address is empty.
 func (l *Link) listen(address string) error {
@@ -71,10 +78,14 @@ func (l *Link) receive(raw *net.TCPConn) {
 	}
 	if conn.ConnectionState().NegotiatedProtocol == linkProtocol {
 		if refused := l.receiveMember(conn, admit); refused != "" {
-			writeMessage(conn, hello{Refusal: refused})
+			answer := hello{Refusal: refused}
+			if refused == badCertificate {
+				answer.Fault = faultOf(l.identity.Load().checkCertificate(conn, ""))
+			}
+			writeMessage(conn, answer)
 		}
-	} else if l.identity.Load().checkCertificate(conn, "") != nil {
-		answerHTTP(conn, http.StatusForbidden, certificateRequired)
+	} else if err := l.identity.Load().checkCertificate(conn, ""); err != nil {
+		answerHTTP(conn, http.StatusForbidden, certificateRefusal(err))
 	} else if exchange, err := own.dialExchange(source.String()); err == nil {
 		admit() // the exchange limits the connections that have not proven its secret
 		splice(conn, exchange)

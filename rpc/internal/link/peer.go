@@ -78,7 +78,7 @@ func (p *peer) forward(local *net.TCPConn, service string) {
 	if session == nil && c.name == httpChannel {
 		if session = c.await(httpHold); session == nil {
 			_, reason, _ := c.state()
-			answerHTTP(local, http.StatusBadGateway, fmt.Sprintf("no link to %s: %s", p.Name, cmp.Or(reason, "it is not connected")))
+			answerHTTP(local, http.StatusBadGateway, fmt.Sprintf("this node's link cannot reach %s: %s", p.Name, cmp.Or(reason, "it is not connected")))
 		}
 	} else if session == nil {
 		if session = c.await(clientHold); session != nil && p.Key < p.link.identity.Load().credential.NodeKey {

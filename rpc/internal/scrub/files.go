@@ -1,6 +1,7 @@
 package scrub
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -96,6 +97,14 @@ var (
 	castagnoli  = crc32.MakeTable(crc32.Castagnoli)
 )
 
+// Pebble ends a log with a header without a checksum, before it closes the file (emitEOFTrailer in record/log_writer.go).
+var trailer = []byte{0, 0, 0, 0, 0, 0, 5}
+
+const (
+	trailerSize = 11
+	maxKind     = 32 // each format has taken the next four types
+)
+
 // checkLog does not use the databases' own readers, which take damage for the end of the log.
 func checkLog(log io.Reader) error {
 	buffer := make([]byte, logBlock)
@@ -110,6 +119,10 @@ func checkLog(log io.Reader) error {
 			chunk := buffer[at:n]
 			kind := int(chunk[6])
 			if kind == 0 && logBlock-at < maxHeader { // padding
+				break
+			} else if offset+at == 0 && kind >= len(headerSizes) && kind < maxKind { // a later geth writes all chunks so
+				return nil
+			} else if len(chunk) == trailerSize && bytes.HasPrefix(chunk, trailer) {
 				break
 			} else if kind == 0 || kind >= len(headerSizes) {
 				return fmt.Errorf("no record at byte %d", offset+at)

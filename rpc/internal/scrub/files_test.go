@@ -1,6 +1,7 @@
 package scrub
 
 import (
+	"bytes"
 	"crypto/sha512"
 	"os"
 	"path/filepath"
@@ -56,6 +57,23 @@ func TestFilesOfPebble(t *testing.T) {
 		db.Set([]byte("last"), nil, pebble.Sync)
 		findsDamageIn(t, secret, "*.sst", "*.log", "MANIFEST-*")
 		db.Close()
+	}
+}
+
+func TestClosedLogAndLaterFormatAreNoDamage(t *testing.T) {
+	t.Chdir(t.TempDir())
+	db := must(pebble.Open(".", nil))
+	fill(func(key []byte) { db.Set(key, key, pebble.NoSync) }, func() {})
+	db.Close()
+	content := must(os.ReadFile(must(filepath.Glob("*.log"))[0]))
+	if err := checkLog(bytes.NewReader(content)); err != nil {
+		t.Error("a closed log:", err)
+	}
+	if content[logBlock+6] = 13; checkLog(bytes.NewReader(content)) == nil {
+		t.Error("an unknown type amid known ones was accepted")
+	}
+	if content[6] = 13; checkLog(bytes.NewReader(content)) != nil {
+		t.Error("a later format was called damaged")
 	}
 }
 

@@ -204,6 +204,11 @@ def join(
     with ProgressLine(quiet=as_json) as progress:
         joined = join_network(directory, invitation, own, progress, timeout=timeout)
     network, status, name = joined.network.spec, joined.status, invitation.name
+    if invitation.link and network.link.port and network.link.port not in (invitation.port, 443):
+        warn(
+            f"its link has port {network.link.port}, and the inviter's {invitation.port}: ask the members to allow "
+            "that port in their firewalls and proxies, as many proxies allow only 443"
+        )
     if as_json:
         print_json(statuses_json(network, [status]) | {"member": name, "awaits_approval": joined.awaits_approval})
     elif joined.awaits_approval:

@@ -375,7 +375,7 @@ def up(
     if needed and (restart or _confirm_restart(needed, as_json=as_json)):
         restart = True
         check_certificates(network.directory, spec, needed.nodes)
-        if spec.member and spec.member.link:
+        if spec.member:
             from quorumkit.operations.lifecycle.link import check_restart
 
             asyncio.run(check_restart(network))

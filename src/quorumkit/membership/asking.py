@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from quorumkit.errors import GenesisMismatchError, NodeError
 from quorumkit.membership.http_api import ExchangeClient, RefusedError, UnreachableError
 from quorumkit.membership.invitations import Invitation
@@ -26,9 +28,12 @@ async def ask(client: ExchangeClient, invitation: Invitation, request: JoinReque
     try:
         answer = await client.join(invitation.endpoint, request)
     except UnreachableError as error:
+        hint = "its node must run, and this machine must reach that port; then try again"
+        if invitation.link and not client.access.proxy and "HTTPS_PROXY" in map(str.upper, os.environ):
+            hint += ". HTTPS_PROXY is not used: name a proxy as member.link.proxy, in a file for --spec"
         raise UnreachableError(
             f"the validator that invited {invitation.name} does not answer at {source}: {error.message}",
-            hint="its node must run, and this machine must reach that port; then try again",
+            hint=hint,
         ) from None
     except RefusedError as error:
         if error.code == "clock":

@@ -7,7 +7,8 @@ import contextlib
 from collections.abc import Collection
 
 from quorumkit.errors import QuorumkitError
-from quorumkit.membership.http_api import ProxyError, UnreachableError
+from quorumkit.membership.contacts import CERTIFICATE_FAILS, HANDSHAKE_FAILS
+from quorumkit.membership.http_api import CertificateError, HandshakeError, ProxyError, UnreachableError
 from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.messages import Document
 from quorumkit.membership.names import Resolver
@@ -57,6 +58,9 @@ async def _try_link(local: LocalNode, document: Document) -> dict[str, bool]:
             await local.pull(document.ordinal, "documents", at=document.exchange)
     except ProxyError:  # this node's own problem
         return {}
+    except (CertificateError, HandshakeError) as error:
+        cause = CERTIFICATE_FAILS if isinstance(error, CertificateError) else HANDSHAKE_FAILS
+        return {str(document.exchange_port): False, cause: False}
     except (UnreachableError, TimeoutError):
         return {str(document.exchange_port): False}
     except QuorumkitError:

@@ -7,13 +7,18 @@ from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from quorumkit.membership.http_api import RefusedError
+from quorumkit.membership.messages import Document
 from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY, UNKNOWN_MEMBER
 from quorumkit.model.network import node_name
 from quorumkit.model.problems import Problem
 from quorumkit.model.roster import WAY_BACK
 from quorumkit.model.unknown_members import forget_unknown_members, note_unknown_member
 from quorumkit.node.roster import LiveRoster
+from quorumkit.util.addresses import is_literal_address
 from quorumkit.util.sealed_http import Refusal
+
+CERTIFICATE_FAILS, HANDSHAKE_FAILS = "cert", "tls"
+"""Keys in `PullAnswer.open_ports` that say why a link's port has failed. Earlier releases ignore them."""
 
 _REMEMBERED = 120.0
 """Seconds for which a refusal of this node stays a problem. A node that still runs repeats its request sooner."""
@@ -28,6 +33,7 @@ class Contacts:
         self._roster, self._label, self._directory = roster, label, directory
         self._refusing: dict[int, Problem] = {}
         self._closed: dict[int, Collection[int]] = {}
+        self._remedies: dict[int, str] = {}
         self._outdated: set[int] = set()
         self._passing: dict[object, tuple[Problem, asyncio.TimerHandle]] = {}
 
@@ -64,8 +70,10 @@ class Contacts:
         self._outdated.discard(ordinal)
         self.reached(ordinal)
 
-    def connected_back(self, ordinal: int, is_open: Mapping[int, bool]) -> None:
+    def connected_back(self, ordinal: int, tried: Collection[int], answer: Mapping[str, bool], own: Document) -> None:
         """Notes whether a member could connect to these ports of this node. Other ports keep their last result."""
+        self._remedies[ordinal] = _remedy_for_closed(answer, own)
+        is_open = {port: answer.get(str(port), True) for port in tried}
         results = {**dict.fromkeys(self._closed.pop(ordinal, ()), False), **is_open}
         if closed := [port for port, result in results.items() if not result]:
             self._closed[ordinal] = closed
@@ -120,7 +128,7 @@ class Contacts:
                 PORT_CLOSED,
                 f"{self._label(ordinal)} cannot connect to this node's "
                 f"{'ports' if len(ports) > 1 else 'port'} {', '.join(map(str, sorted(ports)))}",
-                "open them in the firewall, and check that `member.host` leads to this machine",
+                self._remedies[ordinal],
                 self._label(ordinal),
             )
             for ordinal, ports in sorted(self._closed.items())
@@ -128,6 +136,24 @@ class Contacts:
         passing = [problem for problem, _ in self._passing.values()]
         self._roster.problems.set("contacts", [*self._refusing.values(), *closed, *passing])
         self._roster.see_outdated({*map(node_name, self._outdated)})
+
+
+def _remedy_for_closed(answer: Mapping[str, bool], own: Document) -> str:
+    """Returns what to do about ports that a member cannot connect to, given its `open_ports`."""
+    if not own.has_link:
+        return "open them in the firewall, and check that `member.host` leads to this machine"
+    if CERTIFICATE_FAILS in answer:
+        return (
+            "the port is open, but that member refuses the certificate: `member.link.certificate` must be valid, have "
+            f"{own.host} as a subject alternative name, and be followed in its file by its issuers"
+        )
+    if HANDSHAKE_FAILS in answer:
+        route = "by SNI needs a name in `member.host`" if is_literal_address(own.host) else f"needs the SNI {own.host}"
+        return (
+            "the port is open, but something else than this node answers: a balancer must pass TLS through, and its "
+            f"route {route}"
+        )
+    return "open it in the firewall, and check that `member.host` and your balancer, if any, lead to this node"
 
 
 def _renewal(named: Collection[str] | None) -> str:

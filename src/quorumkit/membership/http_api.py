@@ -9,7 +9,7 @@ import os
 import socket
 import ssl
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import asdict
 from typing import Any, Protocol
 
@@ -19,7 +19,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from pydantic import BaseModel, ValidationError
 
 from quorumkit.errors import PortError, QuorumkitError
-from quorumkit.membership.link_access import LinkAccess
+from quorumkit.membership.link_access import INSPECTED, LinkAccess
 from quorumkit.membership.messages import (
     JOIN_PATH,
     MAX_WAIT,
@@ -38,6 +38,7 @@ from quorumkit.membership.messages import (
     to_wire,
 )
 from quorumkit.membership.names import Resolver
+from quorumkit.membership.proxy_login import ProxyLogin, note_refusal
 from quorumkit.membership.refusals import HAS_OLD_KEYS, MemberRefusal
 from quorumkit.membership.timeouts import ANSWER_TIMEOUT, CONNECT_TIMEOUT
 from quorumkit.util.addresses import Endpoint
@@ -61,6 +62,7 @@ MAX_RESPONSE_SIZE = 8 * 2**20
 
 _MAX_HEADER_SIZE = 4096
 _MAX_HEADERS = 64
+_CHALLENGE = "proxy-authenticate"
 _AGENT = "quorumkit"
 """The User-Agent of the releases that can switch CometBFT. Earlier ones would refuse a new field in a request."""
 
@@ -71,6 +73,14 @@ class UnreachableError(QuorumkitError):
 
 class ProxyError(UnreachableError):
     """This member's own proxy did not try to reach the node."""
+
+
+class HandshakeError(UnreachableError):
+    """A port took the connection, but no node completed the handshake of TLS."""
+
+
+class CertificateError(UnreachableError):
+    """The authority that this node requires does not accept the other node's certificate."""
 
 
 class RefusedError(QuorumkitError):
@@ -99,6 +109,7 @@ class ExchangeClient:
         access: LinkAccess | None = None,
     ) -> None:
         self.access = access or LinkAccess()
+        self._login = ProxyLogin()
         self._keys = keys
         self._keys_of: dict[Endpoint, JoinKeys] = {}
         """Keys of the nodes whose join secret was saved with another encoding."""
@@ -155,13 +166,16 @@ class ExchangeClient:
         timeout = aiohttp.ClientTimeout(total=wait + ANSWER_TIMEOUT, sock_connect=CONNECT_TIMEOUT)
         self.requests += 1
         try:
-            async with self._connected().post(
-                url, data=body, headers=headers, timeout=timeout, allow_redirects=False, **route
-            ) as response:
+            async with (
+                self._logging_in(route),
+                self._connected().post(
+                    url, data=body, headers=headers, timeout=timeout, allow_redirects=False, **route
+                ) as response,
+            ):
                 proof = response.headers.get(ANSWER_HEADER)
                 answer = await _bounded(response, str(to))
                 status = response.status
-        except Refusal:
+        except (Refusal, ProxyError):
             raise
         except (aiohttp.ClientError, OSError) as error:
             raise _unreachable(error, self.access.proxy if route else None) from None
@@ -179,6 +193,21 @@ class ExchangeClient:
         if self._session is not None:
             await self._session.close()
             self._session = None
+
+    @contextlib.asynccontextmanager
+    async def _logging_in(self, route: Mapping[str, Any]) -> AsyncIterator[None]:
+        """Surrounds a request. Raises ProxyError if the proxy refuses the login, or has done so recently."""
+        access = self.access
+        async with self._login.turn(access) if route.get("proxy_headers") else contextlib.nullcontext() as refusal:
+            if refusal:
+                raise ProxyError(refusal)
+            try:
+                yield
+            except aiohttp.ClientHttpProxyError as error:
+                if error.status not in (401, 407):
+                    raise
+                challenges = (value for name, value in (error.headers or {}).items() if name.lower() == _CHALLENGE)
+                raise ProxyError(note_refusal(access, error.status, challenges)) from None
 
     def _route(self, to: Endpoint) -> dict[str, Any]:
         """Returns aiohttp's options for a request to a link's port; none for other ports."""
@@ -266,15 +295,16 @@ def _unreachable(error: Exception, proxy: Endpoint | None) -> UnreachableError:
         case aiohttp.ClientHttpProxyError(status=status) if status >= 500:
             return UnreachableError(f"the proxy {proxy} cannot reach it (status {status})")
         case aiohttp.ClientHttpProxyError(status=status):
-            what = "requires another user or password" if status in (401, 407) else "refuses the connection"
-            return ProxyError(f"the proxy {proxy} {what} (status {status})")
+            return ProxyError(f"the proxy {proxy} refuses the connection (status {status})")
         case aiohttp.ClientProxyConnectionError() | aiohttp.ClientConnectorDNSError() if proxy:
             return ProxyError(f"the proxy {proxy} cannot be reached ({_reason(error)})")
         case aiohttp.ClientResponseError() | aiohttp.ServerDisconnectedError() if proxy:
             return UnreachableError(f"no valid answer through the proxy {proxy}")
         case aiohttp.ClientConnectorCertificateError():
-            return UnreachableError(one_line(f"certificate not accepted: {error.certificate_error}"))
-    return UnreachableError(_reason(error))
+            kind = HandshakeError if INSPECTED in str(error.certificate_error) else CertificateError
+            return kind(one_line(f"certificate not accepted: {error.certificate_error}"))
+    is_handshake = isinstance(getattr(error, "os_error", None), ssl.SSLError | ConnectionResetError)
+    return (HandshakeError if is_handshake else UnreachableError)(_reason(error))
 
 
 def _reason(error: Any) -> str:
@@ -285,6 +315,8 @@ def _reason(error: Any) -> str:
         return "name not found"
     if isinstance(cause := getattr(error, "os_error", None), ssl.SSLError):  # its number is not the system's
         return f"the handshake of TLS 1.3 fails ({str(cause.reason).replace('_', ' ').lower()})"
+    if isinstance(cause, ConnectionResetError):
+        return "the handshake of TLS 1.3 fails (connection closed)"
     number = None if isinstance(error, aiohttp.ClientResponseError) else getattr(error, "errno", None)
     inner = getattr(getattr(error, "os_error", None), "errno", None) or number
     return one_line(os.strerror(inner) if inner else str(error) or type(error).__name__, max_length=120).lower()

@@ -7,10 +7,11 @@ with a new node key. So `join` needs no running link. The exchange authenticates
 from __future__ import annotations
 
 import base64
+import contextlib
 import os
 import ssl
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, lru_cache
 from pathlib import Path
 
 from quorumkit.errors import UsageError
@@ -21,6 +22,9 @@ from quorumkit.util.text import read_text
 
 _PROTOCOL = "quorumkit-exchange/1"
 """HTTP/1.1, under a name that only a link chooses in the handshake (ALPN)."""
+
+_OTHER_NAME = (62, 64)
+"""OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH."""
 
 INSPECTED = "an inspecting proxy or another server answers"
 
@@ -46,13 +50,50 @@ class LinkAccess:
         if self.authority:
             context.load_verify_locations(cadata=self.authority)
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as in Go, the authority need not be a root
+            context.hostname_checks_common_name = False  # the link reads only the subject alternative names
         else:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         if self.certificate:
-            with os.fdopen(os.memfd_create("key"), "wb", buffering=0) as file:  # Python takes keys only from files
-                file.write(self.certificate.encode())
-                context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+            _load_certificate(context, self.certificate)
         return context
+
+    def names(self, host: str) -> bool:
+        """Returns whether the certificate, if there is one, has this host among its subject alternative names."""
+        return not self.certificate or _has_name(self.certificate, host)
+
+
+def _load_certificate(context: ssl.SSLContext, certificate: str) -> None:
+    with os.fdopen(os.memfd_create("key"), "wb", buffering=0) as file:  # Python takes keys only from files
+        file.write(certificate.encode())
+        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+
+
+@lru_cache(maxsize=1)
+def _has_name(certificate: str, host: str) -> bool:
+    """Has OpenSSL compare the names, which Python offers only as a part of a handshake."""
+    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    _load_certificate(server, certificate)
+    client.load_verify_locations(cadata=certificate)
+    client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    client.hostname_checks_common_name = False
+    sent, received = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = client.wrap_bio(received, sent, server_hostname=host), server.wrap_bio(sent, received, server_side=True)
+    try:
+        for end in ends * 2:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLError as error:
+        return getattr(error, "verify_code", None) not in _OTHER_NAME
+    return True
+
+
+def missing_name(host: str) -> UsageError:
+    """Returns the error for a certificate that does not name the member's host."""
+    return UsageError(
+        f"member.link.certificate does not have {host} as a subject alternative name, so members that require an "
+        "authority refuse it",
+        hint="get a certificate with that name or address; its common name does not count",
+    )
 
 
 class _LinkConnection(ssl.SSLObject):

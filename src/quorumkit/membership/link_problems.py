@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator, Mapping
 
 from quorumkit.errors import UsageError
+from quorumkit.membership.link_access import missing_name
 from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.messages import Document
 from quorumkit.model.problems import Problem
@@ -41,6 +42,9 @@ class LinkProblems:
         if (expires := local.client.access.expires) and (left := expires - local.now() / 1000) < _NOTICE:
             text = f"the certificate of its link {'expires' if left > 0 else 'expired'} at {format_time(int(expires))}"
             problems.append(Problem("link_files", text, "replace its files, which needs no restart", warning=left > 0))
+        elif local.settings.link_port and not local.client.access.names(local.settings.host):
+            error = missing_name(local.settings.host)
+            problems.append(Problem("link_files", error.message, error.hint or "", warning=True))
         for problem in problems:
             if problem not in local.roster.problems.all:
                 local.log_throttled(problem.code, problem.text, problem.text)

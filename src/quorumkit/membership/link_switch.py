@@ -45,6 +45,7 @@ async def check_switch(local: LocalNode, membership: Membership) -> None:
         )
     if not has_links and (silent := [local.label(ordinal) for ordinal in sorted(others - left_out - able.keys())]):
         raise NodeError(
-            f"a link might cut off {', '.join(silent)}, as no answer shows a release of Quorumkit that has links",
-            hint="wait until all members run, or deny one that is gone (`quorumkit members deny NAME`)",
+            f"there is no answer from {', '.join(silent)}, and the first link needs all members to confirm that they "
+            "can dial it",
+            hint="try again when all members run; one that has left for good must be expelled first",
         )

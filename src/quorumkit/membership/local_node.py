@@ -51,6 +51,7 @@ from quorumkit.model.node_keys import (
     load_identity,
 )
 from quorumkit.model.node_record import RECORD_NAME, read_record
+from quorumkit.model.tm_keys import has_private_key, parse_public_key
 from quorumkit.node.roster import LiveRoster
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import LogFunction, one_line
@@ -251,6 +252,9 @@ class LocalNode:
         return self._seen[key]
 
     def _check_keys(self, document: Document, source: str) -> None:
+        if document.tm_key and not has_private_key(parse_public_key(document.tm_key)):
+            name = node_name(document.ordinal)
+            raise MemberRefusal("format", f"{source}: {name} has a TM public key that belongs to no private key")
         further, keys, proofs = (
             self.settings.spec.engine_profile.further_keys,
             document.further_keys,

@@ -415,7 +415,7 @@ class MembershipUpdater:
         answer = await local.pull(ordinal, "members", membership=membership.digest, connect_back=ports if run else ())
         local.contacts.reached(ordinal)
         if answer.open_ports and run == local.client_run():
-            local.contacts.connected_back(ordinal, {port: answer.open_ports.get(str(port), True) for port in ports})
+            local.contacts.connected_back(ordinal, ports, answer.open_ports, local.own.document)
         if later := await self._later_copy_in(answer, node_name(ordinal)):
             if not self._later_copy.done():
                 self._later_copy.set_result(later)

@@ -34,6 +34,8 @@ def _proxy(value: str) -> str:
         is_valid = False
     if not is_valid or parts.path not in ("", "/") or url.split() != [url]:
         raise ValueError("must be http://HOST:PORT or http://USER@HOST:PORT")
+    if ":" in unquote(parts.username or ""):
+        raise ValueError("the user must not have a colon, which Basic authentication cannot send")
     return url
 
 

@@ -214,7 +214,8 @@ OF_MEMBERS: Mapping[str, Kind] = {
         "its link is restarting, keeps exiting, or cannot open a local port", invariant="peers", checklist="link"
     ),
     "link_files": Kind(
-        "a file of `member.link` is unusable, or the certificate has expired; a warning from 14 days before",
+        "a file of `member.link` is unusable, or the certificate has expired; a warning from 14 days before, and "
+        "if the certificate does not name `member.host`",
         checklist="link",
     ),
     "link_refused": Kind(

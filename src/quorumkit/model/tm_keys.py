@@ -10,6 +10,7 @@ import base64
 import binascii
 import codecs
 import contextlib
+import functools
 import json
 import os
 from collections.abc import Mapping
@@ -24,6 +25,8 @@ from quorumkit.util.text import UnreadableTextError, decode_text
 
 KEY_BYTES = 32
 NONCE_BYTES = 24
+PRIME = 2**255 - 19
+"""The size of the field of Curve25519."""
 FORMER_KEYS = "former-*.key"
 """Files beside a node's private key with the keys that it has replaced, which still open their payloads."""
 _SALT_BYTES = 32
@@ -60,6 +63,22 @@ def generate_key_pair() -> KeyPair:
 def format_public_key(key: bytes) -> str:
     """Base64, as in `privateFor` and tm.pub."""
     return base64.b64encode(key).decode()
+
+
+@functools.lru_cache(maxsize=1024)
+def edwards_point(public_key: bytes) -> bytes:
+    """Returns the Ed25519 key for an X25519 key that is less than `PRIME` - 1."""
+    u = int.from_bytes(public_key, "little")
+    return ((u - 1) * pow(u + 1, -1, PRIME) % PRIME).to_bytes(32, "little")
+
+
+def has_private_key(public_key: bytes) -> bool:
+    """Whether some private key results in this key. Adding a point of low order to a key gives other bytes with the
+    same shared secrets, which could pass for another member's key."""
+    from nacl.bindings import crypto_core_ed25519_is_valid_point
+
+    is_canonical = int.from_bytes(public_key, "little") < PRIME - 1
+    return is_canonical and crypto_core_ed25519_is_valid_point(edwards_point(public_key))
 
 
 def parse_public_key(text: str) -> bytes:

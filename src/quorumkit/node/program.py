@@ -108,7 +108,7 @@ def run(options: Options) -> None:
     if limit := clients_limit():
         os.environ.setdefault("GOMEMLIMIT", limit)
     # Go listens with Multipath TCP by default, which no peer uses, and whose sockets `quorumkit fault` cannot cut.
-    os.environ.setdefault("GODEBUG", "multipathtcp=0")
+    os.environ["GODEBUG"] = f"multipathtcp=0,{os.environ.get('GODEBUG', '')}".rstrip(",")  # the last setting counts
     asyncio.run(_run(options))
 
 

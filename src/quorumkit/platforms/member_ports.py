@@ -73,7 +73,11 @@ def member_ports(spec: NetworkSpec, node: Path) -> MemberPorts:
 
 def bind_address(spec: NetworkSpec) -> str:
     """Returns the address on which a member's node listens for the others. Raises SpecError without `member.host`."""
-    host = _host_of(spec)
+    return address_for(_host_of(spec))
+
+
+def address_for(host: str) -> str:
+    """Returns the address on which a node listens that the others reach at this host."""
     is_here = is_literal_address(host) and can_listen(host, 0)
     return host if is_here else "::" if ":" in host else "0.0.0.0"  # noqa: S104 - behind a name or a NAT
 

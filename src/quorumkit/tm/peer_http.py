@@ -93,7 +93,10 @@ class PeerHttp:
                     raise WireError(f"{peer.url}: an answer of more than {limit} bytes")
             if response.status in (200, 201):
                 return response.status, bytes(answer)
-            reason = one_line(f"{response.status} {bytes(answer[:_REASON]).decode(errors='replace')}")
+            text = bytes(answer[:_REASON]).decode(errors="replace")
+            # A link answers with a whole sentence, and with no type of content.
+            is_link = response.status == 502 and bool(text) and "Content-Type" not in response.headers
+            reason = one_line(text if is_link else f"{response.status} {text}")
             challenge = response.headers.get("WWW-Authenticate", "")
             if response.status == 401 and challenge.startswith(SCHEME):
                 raise ChallengedError(reason, challenge)

@@ -215,9 +215,11 @@ def _relist(source: Path, manager: TransactionManager) -> None:
 
 
 async def _cancelled(task: asyncio.Task[None]) -> None:
+    """Cancels a task, and waits for its end. A cancellation of the caller meanwhile stays one."""
     task.cancel()
-    with contextlib.suppress(asyncio.CancelledError):
-        await task
+    await asyncio.wait([task])
+    if not task.cancelled():
+        task.result()
 
 
 def _limits() -> ServerLimits:

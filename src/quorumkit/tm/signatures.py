@@ -6,7 +6,6 @@ as an ordinary Ed25519 signature. libsodium does all arithmetic on secrets.
 
 from __future__ import annotations
 
-import functools
 import hashlib
 import os
 
@@ -20,9 +19,10 @@ from nacl.bindings import (
 )
 from nacl.exceptions import CryptoError
 
+from quorumkit.model.tm_keys import PRIME, edwards_point
+
 SIGNATURE_BYTES = 64
 
-_PRIME = 2**255 - 19
 _NONCE_PREFIX = b"\xfe" + b"\xff" * 31
 """Prefix of the specification's `hash_1`."""
 
@@ -51,7 +51,7 @@ def is_signed_by(public_key: bytes, message: bytes, signature: bytes) -> bool:
     if len(signature) != SIGNATURE_BYTES or not is_canonical(public_key):
         return False
     try:
-        crypto_sign_open(signature + message, _edwards_point(public_key))
+        crypto_sign_open(signature + message, edwards_point(public_key))
     except CryptoError:
         return False
     return True
@@ -59,13 +59,7 @@ def is_signed_by(public_key: bytes, message: bytes, signature: bytes) -> bool:
 
 def is_canonical(public_key: bytes) -> bool:
     """Whether a key is the shortest encoding of its number, and not -1, which has no Edwards point."""
-    return int.from_bytes(public_key, "little") < _PRIME - 1
-
-
-@functools.lru_cache(maxsize=1024)
-def _edwards_point(public_key: bytes) -> bytes:
-    u = int.from_bytes(public_key, "little")
-    return ((u - 1) * pow(u + 1, -1, _PRIME) % _PRIME).to_bytes(32, "little")
+    return int.from_bytes(public_key, "little") < PRIME - 1
 
 
 def _hash_to_scalar(content: bytes) -> bytes:

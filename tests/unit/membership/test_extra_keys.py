@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from nacl.public import Box, PrivateKey, PublicKey
 from pydantic import ValidationError
 
 from quorumkit.membership.agreement import Agreement
@@ -17,6 +18,7 @@ from quorumkit.membership.settings import ExchangeSettings
 from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.model.node_keys import generate_secrets, write_secrets
 from quorumkit.model.spec_file import parse_spec
+from quorumkit.model.tm_keys import PRIME, format_public_key
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.sealed_http import Refusal
 from support.exchange_samples import CHAIN_ID, document_of, genesis_of, nodekey, proven_of, spec_of
@@ -197,6 +199,17 @@ def test_own_document_proves_its_keys_and_wrong_proof_is_refused(tmp_path: Path)
     stolen = two.own.document.model_copy(update={"further_keys": keys, "key_proofs": proofs})
     with pytest.raises(Refusal, match="node1 does not prove that it owns its key `bft`"):
         one.verified(sign(stolen, two.nodekey()), "x")
+    key = PrivateKey(bytes(32)).public_key
+    alias = pow(int.from_bytes(bytes(key), "little"), -1, PRIME).to_bytes(32, "little")  # adds the point of order 2
+    assert Box(own := PrivateKey.generate(), key).shared_key() == Box(own, PublicKey(alias)).shared_key()
+
+    def with_tm_key(key: bytes) -> Any:
+        fields = {"tm_key": format_public_key(key), "tm_url": "http://node1:9001/"}
+        return sign(one.own.document.model_copy(update=fields), one.nodekey())
+
+    assert two.verified(with_tm_key(bytes(key)), "x")
+    with pytest.raises(Refusal, match="belongs to no private key"):
+        two.verified(with_tm_key(alias), "x")
     older = one.own.document.model_copy(update={"key_proofs": None})
     assert two.verified(sign(older, one.nodekey()), "x").document == older
 

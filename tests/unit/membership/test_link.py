@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from pathlib import Path
 
 import pytest
 
 from quorumkit.errors import SpecError, UsageError
-from quorumkit.membership.http_api import ExchangeClient, UnreachableError
+from quorumkit.membership import proxy_login
+from quorumkit.membership.http_api import CertificateError, ExchangeClient, HandshakeError, UnreachableError
 from quorumkit.membership.invitations import Invitation, parse_invitation
-from quorumkit.membership.joining import redeem
+from quorumkit.membership.joining import ask, redeem
 from quorumkit.membership.link_access import read_access
 from quorumkit.membership.messages import JoinRequest, LinkEndpoint
 from quorumkit.membership.names import Resolver
@@ -55,7 +57,8 @@ def failure_at(serve, link_for=lambda port: LinkSpec(), tls=None):
         ({"proxy": "ledger:hunter2/#@proxy:3128"}, "must not have a password"),
         ({"proxy": "socks5://proxy:1080"}, "must be http://HOST:PORT"),
         ({"proxy": "http://proxy"}, "must be http://HOST:PORT"),
-        ({"proxy": "http://ledger@proxy:3128"}, "needed together"),
+        ({"proxy": "http://ledger@proxy:3128"}, "http://USER@HOST:PORT. are needed together"),
+        ({"proxy": "http://a%3Ab@proxy:3128"}, "must not have a colon"),
         ({"certificate": "/etc/ledger/own.pem"}, "needed together"),
         ({"authority": "ca.pem"}, "absolute path"),
         ({"listen_port": 8443}, "needs `port`"),
@@ -111,6 +114,63 @@ def test_proxy_is_named_and_never_quoted(files, status, words):
     failure = failure_at(refuse, lambda port: files.model_copy(update={"proxy": f"http://a%5Cb@127.0.0.1:{port}"}))
     assert ("the proxy 127.0.0.1" in failure, words in failure, "hunter2" in failure) == (True, True, False), failure
     assert b"Proxy-Authorization: Basic YVxiOmh1bnRlcjI=" in requests[0]
+
+
+@pytest.mark.parametrize(
+    ("offer", "words"), [("Negotiate, Basic realm=x", "another user"), ("Negotiate, NTLM", "only Negotiate and NTLM")]
+)
+async def test_refused_password_is_tried_once_until_it_changes_or_the_pause_ends(files, monkeypatch, offer, words):
+    logins = []
+
+    async def refuse(reader, writer):
+        logins.append(await reader.readuntil(b"\r\n\r\n"))
+        writer.write(f"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 407 No\r\nProxy-Authenticate: {offer}\r\n\r\n".encode())
+        writer.close()
+
+    async def count_after_requests():
+        client = ExchangeClient(INVITATION.keys, Resolver(), access=read_access(link))
+        requests = (client.join(LinkEndpoint("127.0.0.1", 1), JoinRequest()) for _ in range(5))
+        assert all(words in error.message for error in await asyncio.gather(*requests, return_exceptions=True))
+        await client.close()
+        return len(logins)
+
+    monkeypatch.setattr(proxy_login, "_refusals", refusals := {})
+    monkeypatch.setattr(proxy_login, "_LEAD", 60)
+    async with await asyncio.start_server(refuse, "127.0.0.1", 0) as server:
+        link = files.model_copy(update={"proxy": f"http://ledger@127.0.0.1:{server.sockets[0].getsockname()[1]}"})
+        assert [await count_after_requests(), await count_after_requests()] == [1, 1]
+        Path(link.proxy_password_file).write_text("changed")
+        assert await count_after_requests() == 2
+        refusals |= {key: (at - proxy_login.PAUSE, text) for key, (at, text) in refusals.items()}
+        assert await count_after_requests() == 3
+
+
+async def test_common_name_does_not_count_as_in_the_link(files, tmp_path):
+    certify(tmp_path / "ca", tmp_path, "localhost", address=None)
+    own = {"certificate": str(tmp_path / "localhost.pem"), "key": str(tmp_path / "localhost.key")}
+    assert [read_access(files).names(host) for host in ("127.0.0.1", "127.0.0.2", "own")] == [True, False, False]
+    assert not read_access(LinkSpec(**own)).names("localhost")
+
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*own.values())
+    client = ExchangeClient(INVITATION.keys, Resolver(), access=read_access(LinkSpec(authority=files.authority)))
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=tls) as server:
+        with pytest.raises(CertificateError, match="not valid for 'localhost'"):
+            await client.join(LinkEndpoint("localhost", server.sockets[0].getsockname()[1]), JoinRequest())
+    await client.close()
+
+
+async def test_port_that_closes_the_connection_fails_the_handshake_and_join_names_the_unused_variable(monkeypatch):
+    client = ExchangeClient(INVITATION.keys, Resolver())
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
+        invitation = INVITATION.model_copy(update={"link": True, "port": server.sockets[0].getsockname()[1]})
+        with pytest.raises(HandshakeError, match=r"handshake of TLS 1\.3 fails"):
+            await client.join(invitation.endpoint, JoinRequest())
+        monkeypatch.setenv("https_proxy", f"http://{invitation.endpoint}")
+        with pytest.raises(UnreachableError) as failed:
+            await ask(client, invitation, JoinRequest())
+    await client.close()
+    assert "member.link.proxy" in failed.value.hint
 
 
 def test_inspecting_proxy_is_named_by_its_issuer(files):

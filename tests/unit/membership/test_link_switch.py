@@ -11,7 +11,8 @@ import pytest
 from quorumkit.errors import NodeError, PortError, QuorumkitError, UsageError
 from quorumkit.membership import exchange, link, link_problems
 from quorumkit.membership.connect_back import try_ports
-from quorumkit.membership.http_api import ProxyError, UnreachableError
+from quorumkit.membership.contacts import Contacts
+from quorumkit.membership.http_api import CertificateError, HandshakeError, ProxyError, UnreachableError
 from quorumkit.membership.link_access import LinkAccess
 from quorumkit.membership.link_problems import GRACE, LinkProblems
 from quorumkit.membership.messages import LinkCredential, Signed, is_signed_by
@@ -120,7 +121,7 @@ async def test_member_keeps_its_ports_while_a_link_could_cut_off_another(pair, m
         assert (first.link.config, first.exchange.port) == (None, first.settings.bind.port)
 
         await second.die()
-        with pytest.raises(NodeError, match="might cut off node2"):
+        with pytest.raises(NodeError, match="no answer from node2"):
             await first.exchange.check_link()
         first.exchange.set_peer_access("node2", allowed=False)
         assert first.settings.bind.port in await first.exchange.check_link()
@@ -133,11 +134,30 @@ async def test_member_keeps_its_ports_while_a_link_could_cut_off_another(pair, m
         (QuorumkitError("refused"), {"443": True}),
         (UnreachableError("closed"), {"443": False}),
         (TimeoutError(), {"443": False}),
+        (CertificateError("expired"), {"443": False, "cert": False}),
+        (HandshakeError("closed"), {"443": False, "tls": False}),
         (ProxyError("the proxy refuses"), {}),
     ],
 )
 async def test_links_port_is_open_if_an_exchange_answers_there(error, ports):
     assert await try_ports(Mock(pull=AsyncMock(side_effect=error)), LINKED, ["443"], Mock()) == ports
+
+
+@pytest.mark.parametrize(
+    ("host", "cause", "words"),
+    [
+        ("bank.example", {}, "open it in the firewall"),
+        ("bank.example", {"cert": False}, "refuses the certificate"),
+        ("bank.example", {"tls": False}, "route needs the SNI bank.example"),
+        ("192.0.2.1", {"tls": False}, "by SNI needs a name"),
+    ],
+)
+def test_owner_of_a_link_hears_what_has_failed(tmp_path, host, cause, words):
+    roster = Mock(problems=ProblemList())
+    contacts = Contacts(roster, {2: "insurer"}.get, tmp_path)
+    contacts.connected_back(2, [443], {"443": False} | cause, Mock(has_link=True, host=host))
+    [problem] = roster.problems.all
+    assert (words in problem.remedy, "firewall" in problem.remedy) == (True, not cause)
 
 
 class Reports:

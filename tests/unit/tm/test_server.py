@@ -59,6 +59,19 @@ async def test_socket_of_a_killed_manager_is_replaced_and_removed_at_the_end(sit
     assert not path.exists()
 
 
+async def test_cancellation_during_the_shutdown_is_not_lost() -> None:
+    async def slow_to_end() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            stopping.cancel()
+
+    asking = asyncio.create_task(slow_to_end())
+    stopping = asyncio.create_task(server._cancelled(asking))
+    await asyncio.wait([asking, stopping])
+    assert stopping.cancelled()
+
+
 async def test_socket_in_use_is_left_alone(site: ManagerSite) -> None:
     with bound_socket(site.directory / "tm.ipc") as other:
         other.listen()

@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
-from quorumkit.errors import NodeError, PortError, RpcError, is_unknown_method
+from quorumkit.errors import NodeError, PortError, RpcError, UsageError, is_unknown_method
 from quorumkit.membership.invitations import Invitation
-from quorumkit.membership.link_access import read_access
+from quorumkit.membership.link_access import missing_name, read_access
+from quorumkit.membership.store import ExchangeStore
 from quorumkit.model.link_spec import LISTEN_HINT, LinkSpec
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.compose.member import check_link_in_container
-from quorumkit.platforms.member_ports import bind_address
+from quorumkit.platforms.member_ports import address_for, bind_address, member_ports
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.ports import can_listen, first_free_port
 
 _USUAL_PORT = 8443
+_ALL_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104
 
 
 def newcomer_fields(invitation: Invitation, own: NetworkSpec) -> Mapping[str, Any]:
     """Returns the field that gives a newcomer a link if the issuer has one, unless its `own` settings decide that. It
     takes the issuer's port if it can, as the members' firewalls already let them dial that."""
+    if invitation.link:
+        _check_system()
     if not invitation.link or own.link.port is not None:
         return {}
     try:
@@ -37,15 +43,32 @@ def check_link(spec: NetworkSpec, link: LinkSpec, *, has_port: bool = False) -> 
         UsageError: a file is unusable.
         PortError: the port is not available.
     """
-    read_access(link)
+    if link.port:
+        _check_system()
+    access, host = read_access(link), spec.member and spec.member.host
+    if link.port and host and not access.names(host):
+        raise missing_name(host)
     if spec.runtime == "compose":
         check_link_in_container(link)
     if link.listens_on and not has_port and not can_listen(bind_address(spec), link.listens_on):
         raise PortError(f"the link's port {link.listens_on} is in use, or only for root", hint=LISTEN_HINT)
 
 
+def check_founder(spec: NetworkSpec) -> None:
+    """Is `check_link` for a founder, before the spec is written, which a command with another port would contradict."""
+    try:
+        check_link(spec, spec.link)
+    except PortError as error:
+        raise PortError(error.message, hint=f"repeat the command with another --link-port; or {error.hint}") from None
+
+
+def _check_system() -> None:
+    if sys.platform != "linux":  # it needs abstract sockets, files in memory, and all of 127.0.0.0/8
+        raise UsageError("a node with a link runs only on Linux", hint="run it on a Linux machine, or in a virtual one")
+
+
 async def check_restart(network: OpenNetwork) -> None:
-    """Checks that a member's running node can restart with the link in its spec.
+    """Checks that a member's running node can restart with the link and the host in its spec.
 
     Raises:
         NodeError: that would cut off another member.
@@ -59,3 +82,26 @@ async def check_restart(network: OpenNetwork) -> None:
             if not is_unknown_method(error):  # else this restart also upgrades the node, which checks at its start
                 raise NodeError(f"the node was not restarted: {error.message}", hint=error.hint) from None
     check_link(network.spec, link, has_port=link.listens_on in ports)
+    _check_address(network.spec, network.directory.node(network.own[0]))
+
+
+def _check_address(spec: NetworkSpec, node: Path) -> None:
+    """Checks that no other program has the node's ports at the address of a changed `member.host`. They cannot simply
+    be tried, as the node itself has them until it stops."""
+    import psutil
+
+    if spec.member is None or spec.member.host is None:
+        return
+    own = [each for each in ExchangeStore(node).read_documents() if each.ordinal == spec.member.ordinal]
+    if not own or (before := address_for(own[-1].host)) in (after := bind_address(spec), *_ALL_ADDRESSES):
+        return
+    ports = [spec.link.listens_on] if spec.link.port else member_ports(spec, node).for_members
+    for taken in (each.laddr for each in psutil.net_connections("tcp") if each.status == "LISTEN" and each.laddr):
+        if taken.port in ports and taken.ip != before and (after in _ALL_ADDRESSES or taken.ip == after):
+            where = "all addresses" if after in _ALL_ADDRESSES else after
+            field = "member.link.listen_port or port" if spec.link.port else "`ports`"
+            raise PortError(
+                f"the node was not restarted: with member.host {spec.member.host} it listens on {where}, and another "
+                f"program has port {taken.port} on {taken.ip}",
+                hint=f"stop that program, choose a free port with {field}, or keep the former member.host",
+            )

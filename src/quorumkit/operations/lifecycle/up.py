@@ -90,6 +90,10 @@ def _start(
     if directory.exists():
         reserve_start(directory)
     check_runtime(network)
+    if spec.link.port and not (directory.exists() and directory.is_made()):
+        from quorumkit.operations.lifecycle.link import check_founder
+
+        check_founder(spec)
     is_generated = spec.identities == "generated"
     (write_spec if is_generated else check_spec)(directory, spec)
     lost = lost_nodes(directory, spec) if is_generated else []
