@@ -200,3 +200,25 @@ func TestSubscriptionKeepsToItsRange(t *testing.T) {
 		t.Error("a log from outside the range:", text)
 	}
 }
+
+func TestOrderedFilterWaitsForPrivateLogsAndLosesNone(t *testing.T) {
+	fake, x, port := servingPrivate(t)
+	withLogs(fake, x)
+	head := atBlock(fake, 3)
+	x.run(3)
+	ask := func(method, params string) []string {
+		_, text := rpctest.Post(t, port.URL+orderedPath, rpctest.Request(1, method, params))
+		return places(gjson.Get(text, "result").Raw)
+	}
+	ask("eth_newFilter", `[{}]`)
+	head.Store(9)
+	for _, step := range []struct {
+		executed uint64
+		want     []string
+	}{{3, nil}, {8, []string{"0x4 0x0", "0x4 0x1", "0x8 0x0"}}, {9, []string{"0x9 0x0"}}, {9, nil}} {
+		x.run(step.executed)
+		if got := ask("eth_getFilterChanges", `["0xf1"]`); !slices.Equal(got, step.want) {
+			t.Error(step, got)
+		}
+	}
+}
