@@ -59,7 +59,8 @@ def test_story_behind_firewalls_with_a_balancer_and_a_proxy(other_build: Path, t
     for number, name in enumerate(names, 11):
         changes[f"127.0.0.{number}"] = f"{name}.example"
     for name, link in links.items():
-        (tmp_path / f"{name}.yaml").write_text(json.dumps({"member": {"link": link}}))
+        # The companies share one cache, so each would leave the usual port to the one before it.
+        (tmp_path / f"{name}.yaml").write_text(json.dumps({"member": {"link": link}, "ports": {"rpc": 8545}}))
         changes[f"--host {name}"] = f"--spec ../{name}.yaml --host {name}"
     with Companies(tmp_path, [*names, "proxy"]) as companies:
         companies.connect(behind_proxy="port")

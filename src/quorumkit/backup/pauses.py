@@ -50,12 +50,15 @@ class NodePauses:
         """Stops a node during the `with` block, and restarts it afterwards if it was running.
 
         Raises:
-            NodeError: another command started the node meanwhile.
+            NodeError: the node could not start again, or another command started it meanwhile.
             QuorumkitError: the node cannot be stopped or started.
         """
         if name not in self.running:
             yield
             return
+        for problem in self._status_of(name).problems or ():
+            if problem.code == "cannot_restart":
+                raise NodeError(f"{name} is not stopped for the backup, as {problem.text}", hint=problem.remedy)
         self._progress(f"stopping {name}")
         write_atomic(private_directory(self._network.directory.state) / _STATE_FILE, name.encode(), durable=False)
         self.made.append(name)

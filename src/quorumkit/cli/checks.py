@@ -18,7 +18,7 @@ from quorumkit.cli.options import Seconds, directory_argument, given_on_command_
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
 from quorumkit.errors import NotANetworkError, QuorumkitError
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.health import label_of, problems_in
+from quorumkit.model.health import causes_in, label_of, problems_in
 from quorumkit.operations.verify import TIMEOUT
 from quorumkit.util.reporting import Finding
 from quorumkit.util.text import MAX_DATA_SIZE, read_stream
@@ -196,7 +196,7 @@ def doctor(directory: NetworkDirectory, as_json: bool) -> None:
             _show_findings("BEFORE PRODUCTION", readiness)
         if problems:
             print_line("")
-        for status, problem in problems:
+        for status, problem in causes_in([each for each in statuses if not (whole and each.state == "removed")]):
             print_line(f"{'warning' if problem.warning else 'PROBLEM'}: {label_of(status)}: {problem}")
     raise click.exceptions.Exit(0 if is_ok else 1)
 

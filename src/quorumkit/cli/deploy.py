@@ -45,8 +45,7 @@ def systemd(directory: NetworkDirectory, as_json: bool) -> None:
     \b
     quorumkit systemd mynet | sudo tee /etc/systemd/system/quorumkit-mynet.service
     """
-    import pwd
-
+    from quorumkit.model.directory_owner import user_name
     from quorumkit.platforms.base import open_platform
     from quorumkit.platforms.launch import LAUNCH_NAME
     from quorumkit.platforms.single_node import SingleNodePlatform
@@ -61,10 +60,7 @@ def systemd(directory: NetworkDirectory, as_json: bool) -> None:
     platform = open_platform(directory, spec)
     is_single = isinstance(platform, SingleNodePlatform) and platform.launch()
     owner = directory.path.stat().st_uid
-    try:
-        user = pwd.getpwuid(owner).pw_name
-    except KeyError:
-        user = str(owner)
+    user = user_name(owner)
     environment = {"PATH": os.environ.get("PATH", os.defpath)}
     if owner == os.geteuid():  # the owner may be unable to use another user's cache
         environment["QUORUMKIT_CACHE"] = str(cache_directory())

@@ -14,7 +14,7 @@ from quorumkit.cli.output import is_terminal, print_done, print_json, print_line
 from quorumkit.model.advice import quoted
 from quorumkit.model.consensus import address_to_vote_for, consensus_of
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.health import DECISION_WAITS, NOT_READY, PEERS_MISSING, label_of, problems_in
+from quorumkit.model.health import DECISION_WAITS, NOT_READY, PEERS_MISSING, causes_in, label_of
 from quorumkit.model.network import Network, node_name
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.recovery import MISSED_RECOVERY
@@ -124,7 +124,7 @@ def show_problems(statuses: Sequence[NodeStatus], *, without: Collection[str] = 
     """Prints each problem once, with the nodes that have it. Leaves out the codes in `without`, and what the table of
     the nodes shows already."""
     names: dict[str, list[str]] = {}
-    for status, problem in problems_in(statuses):
+    for status, problem in causes_in(statuses):
         in_table = problem.code == PEERS_MISSING or (problem.code == NOT_READY and not status.error)
         if not in_table and problem.code not in without:
             names.setdefault(str(problem), []).append(label_of(status))

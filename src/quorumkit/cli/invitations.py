@@ -12,7 +12,7 @@ from quorumkit.cli.display import show_member, show_started, statuses_json
 from quorumkit.cli.options import Seconds, WholeRange, json_option, nodes_argument, nodes_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
-from quorumkit.cli.reader import reader
+from quorumkit.cli.reader import work_in
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.health import PORT_CLOSED
 
@@ -194,7 +194,7 @@ def join(
     from quorumkit.operations.lifecycle.join import OwnSettings, join_network
 
     invitation, directory = read_invitation(invitation_file), NetworkDirectory(path.expanduser())
-    reader().directory = directory
+    work_in(directory)
     if not invitation.returns and not fields["member__host"]:
         raise click.MissingParameter(param_hint="'--host'", param_type="option")
     keys = pop_own_keys(fields)

@@ -172,9 +172,10 @@ class _Commands(click.Group):
         try:
             with _translate_broken_pipe():
                 return super().invoke(ctx)
-        except QuorumkitError as error:
-            reader().prepare(error, with_names=not as_json)  # programs know members by their nodes
-            raise
+        except (QuorumkitError, PermissionError) as error:
+            shown = error if isinstance(error, QuorumkitError) else _explain(error)
+            reader().prepare(shown, with_names=not as_json)  # programs know members by their nodes
+            raise shown from error.__cause__
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(_COMMANDS)

@@ -77,6 +77,8 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     ]
     if not any(each.member for each in found):
         columns, *rows = ([row[0], *row[2:]] for row in (columns, *rows))
+    else:  # members dial each other by their documents, so only --json has the long URLs
+        columns, *rows = (row[:-1] for row in (columns, *rows))
     print_table(columns, rows)
 
 

@@ -11,7 +11,7 @@ import click
 
 from quorumkit.cli.options import Seconds, WholeRange, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
-from quorumkit.cli.reader import reader
+from quorumkit.cli.reader import work_in
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import NodeDirectory, directory_at
@@ -155,7 +155,8 @@ def migrate(
                 raise UsageError(
                     "--height, --node, --first-block and --drop-later: only with a network directory as OLD"
                 )
-            directory = reader().directory = directory_at(new)
+            directory = directory_at(new)
+            work_in(directory)
             if timeout is None:  # scripts that name a node's directory run the members in turn, and repeat
                 timeout = 0.0 if isinstance(directory, NodeDirectory) else _TIMEOUT
             files = {address: Path(name) for address, name in versions.items()}

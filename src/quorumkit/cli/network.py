@@ -39,7 +39,7 @@ from quorumkit.cli.options import (
     spec_options,
 )
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
-from quorumkit.cli.reader import reader
+from quorumkit.cli.reader import work_in
 from quorumkit.cli.votes import waiting_decisions, watch_with_decisions
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -54,6 +54,11 @@ if TYPE_CHECKING:
     from quorumkit.operations.governance.voting import Decision
     from quorumkit.operations.lifecycle.restart import NeededRestart
     from quorumkit.operations.lifecycle.upgrade import UpgradeResult
+
+
+def _without_v(_context: click.Context, _option: click.Parameter, version: str | None) -> str | None:
+    """Takes a version as the clients' tags have it: `v1.17.12`."""
+    return version and version.removeprefix("v")
 
 
 @click.group()
@@ -87,7 +92,10 @@ def image() -> None:
     help="A client binary to use instead of building one.",
 )
 @click.option(
-    "--engine-version", metavar="VERSION", help="A patch release of the client, which is built from its source."
+    "--engine-version",
+    metavar="VERSION",
+    callback=_without_v,
+    help="A patch release of the client, which is built from its source.",
 )
 @cometbft_option
 @click.option(
@@ -198,7 +206,7 @@ def destroy(path: Path | None, named: Path | None, as_json: bool, yes: bool, lin
     from quorumkit.platforms.nodes import open_nodes
 
     directory = NetworkDirectory(_named_directory(path, named))
-    reader().directory = directory
+    work_in(directory)
     what = load_for_stop(directory)
     if what.problem and not as_json:
         warn(what.problem)
@@ -364,11 +372,17 @@ def up(
     from quorumkit.operations.lifecycle.up import start_network
     from quorumkit.operations.lifecycle.url_changes import describe_moves
 
+    if isinstance(directory, NodeDirectory):
+        from quorumkit.platforms.single_node import regain_record
+
+        asyncio.run(regain_record(directory))
     network = network_from_options(directory, options)
     spec = network.spec
     with ProgressLine(quiet=as_json) as progress:
         # With --restart, nodes are verified once they have the current settings.
-        started = start_network(network, progress, verify=verify and not restart, timeout=timeout, notify=warn)
+        started = start_network(
+            network, progress, verify=verify and not restart, timeout=timeout, notify=warn, restarts=restart
+        )
         if verify and restart and not started.restart:
             started = start_network(network, progress, verify=True, timeout=timeout)
     needed = started.restart
@@ -382,7 +396,7 @@ def up(
         with ProgressLine(quiet=as_json) as progress:
             if needed.at_once:
                 asyncio.run(network.platform.stop(None, progress))
-            elif asyncio.run(restart_in_turn(network, needed.nodes, progress)) and not as_json:
+            elif asyncio.run(restart_in_turn(network, needed.nodes, progress, timeout)) and not as_json:
                 warn("blocks paused during the restart, as the other validators are too few")
             started = start_network(network, progress, verify=verify, timeout=timeout)
     verification = started.verification
@@ -426,6 +440,7 @@ def _confirm_restart(needed: NeededRestart, *, as_json: bool) -> bool:
     "--engine-version",
     "version",
     metavar="VERSION",
+    callback=_without_v,
     help="The client's version.  [default: the version that this Quorumkit installs]",
 )
 @click.option(

@@ -15,7 +15,7 @@ from quorumkit.cli.node_members import add, remove, replace, vote, vote_out
 from quorumkit.cli.options import directory_option, json_option
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
 from quorumkit.cli.programs import run_
-from quorumkit.cli.reader import reader
+from quorumkit.cli.reader import work_in
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import NodeDirectory
@@ -57,7 +57,7 @@ def node_status(directory: Path | None, as_json: bool) -> None:
             "which node's directory?",
             hint="quorumkit node status NODE_DIR; or `quorumkit status` for a whole network",
         )
-    reader().directory = NodeDirectory(directory)
+    work_in(NodeDirectory(directory))
     statuses = [*map(NodeStatus.from_json, asyncio.run(program_of(directory).call("node_status")))]
     statuses = [status for status in statuses if status.name == directory.absolute().name] or statuses
     if as_json:

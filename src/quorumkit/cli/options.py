@@ -17,7 +17,7 @@ from click.core import ParameterSource
 
 from quorumkit.cli.output import ProgressLine, is_terminal, warn
 from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
-from quorumkit.cli.reader import reader
+from quorumkit.cli.reader import work_in
 from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.model.engine import all_engine_profiles, consensus_kinds, engine_profile, kinds
@@ -157,7 +157,7 @@ def directory_option(command: Callable[..., Any], *, argument: bool = False) -> 
         if first and named and first.path.absolute() != named.path.absolute():
             raise UsageError(f"two network directories: {first.path} and {named.path}", hint="name one")
         directory = _with_private_secrets(_chosen(first or named, node_directory))
-        reader().directory = directory
+        work_in(directory)
         return command(directory=directory, **others)
 
     about = "The same as DIR." if argument else "The directory of a network, of a member, or of a node."

@@ -82,7 +82,7 @@ def list_(name: str | None, limit: int | None, after: str | None, directory: Net
     or `left` on a node that was removed from it. The contracts that `verify` and `check` create have a note.
 
     Contracts with the same parties are a group. Append its path to a party's JSON-RPC URL to get the private URL that
-    follows the group when its parties change.
+    follows the group when its parties change. A group is final once no party can change its results any more.
 
     \b
     quorumkit private list
@@ -120,9 +120,9 @@ def _show(overview: Overview, *, is_first_page: bool) -> None:
         print_line("no private contracts" if is_first_page else "no more private contracts")
     if overview.next:
         print_line(f"more contracts follow: add --after {overview.next} for the next page, or --limit 0 for all")
-    if groups := [[listed(group.parties), str(group.chain_id), group.path] for group in overview.groups]:
+    if groups := [[listed(g.parties), str(g.chain_id), "yes" if g.final else "no", g.path] for g in overview.groups]:
         print_line("")
-        print_table(["GROUP", "CHAIN ID", "PATH OF ITS URL"], groups)
+        print_table(["GROUP", "CHAIN ID", "FINAL", "PATH OF ITS URL"], groups)
     for proposal in overview.pending:
         awaited = f"the approval of {listed(proposal.missing)}" if proposal.missing else "the state to arrive"
         print_line(f"change {proposal.address} waits for {awaited}")

@@ -32,6 +32,10 @@ class Reader:
         if with_names:
             error.message = self.with_names(error.message)
         if self.directory:
+            if re.search("permission denied|not permitted", error.message, re.IGNORECASE):
+                from quorumkit.model.directory_owner import ownership_hint
+
+                error.hint = ownership_hint(self.directory) or error.hint
             add_directory(error, self.directory.path)
 
     def with_directory(self, text: str) -> str:
@@ -49,6 +53,14 @@ def reader() -> Reader:
     """Returns the reader of the running command."""
     context = click.get_current_context(silent=True)
     return context.meta.setdefault(_READER, Reader()) if context else Reader()
+
+
+def work_in(directory: NetworkDirectory) -> None:
+    """Names the running command's directory. Call it before the command writes anything there."""
+    from quorumkit.model.directory_owner import keeping_owner
+
+    reader().directory = directory
+    click.get_current_context().with_resource(keeping_owner(directory))
 
 
 def _aliases_in(directory: NetworkDirectory) -> dict[str, str] | None:

@@ -9,7 +9,7 @@ from typing import Any, Literal
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import UNAUTHORIZED
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.health import NOT_READY, PEERS_MISSING, SLOW_BLOCK, problems_in, problems_of
+from quorumkit.model.health import NOT_READY, PEERS_MISSING, SLOW_BLOCK, causes_in, problems_of
 from quorumkit.model.node_status import NodeStatus, State, fault_words
 from quorumkit.model.problems import BLOCKS_BEHIND, Problem
 from quorumkit.operations.lifecycle.nodes import validators_up
@@ -68,7 +68,7 @@ def summarize_health(
     down = sum(not status.started for status in statuses)
     by_text: dict[str, list[str]] = {}
     named = [replace(status, aliases={**status.aliases, **labels}) for status in statuses]
-    found = [(status, _words(status, problem, down)) for status, problem in problems_in(named)]
+    found = [(status, _words(status, problem, down)) for status, problem in causes_in(named)]
     lags = ((status, highest - status.block) for status in statuses if status.ready and status.block is not None)
     found += [(status, f"{lag} blocks behind") for status, lag in lags if lag > BLOCKS_BEHIND]
     for status, text in found:

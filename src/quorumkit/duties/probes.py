@@ -148,6 +148,7 @@ class Probes:
         node.upkeep.keep_configuration()
         try:
             await asyncio.to_thread(check_start, node.directory)
+            await asyncio.to_thread(node.check_programs)
             await asyncio.to_thread(self._check_network)
             await asyncio.to_thread(self._save)
         except QuorumkitError as error:

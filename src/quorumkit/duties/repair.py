@@ -28,6 +28,7 @@ async def repair(node: Node, names: Sequence[StoreName]) -> list[str]:
         raise NodeError(f"the chain cannot be fetched again, as {reason}", hint="restore a backup")
     if keeper := keeper_of(node.record):
         await keeper.check_repair(node.directory, node.record, names)
+    await node.check_restart()
     node.log("WARN", f"the operator has the node repair {', '.join(names)}")
     try:
         await node.stop()

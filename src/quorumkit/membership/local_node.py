@@ -54,6 +54,7 @@ from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.tm_keys import has_private_key, parse_public_key
 from quorumkit.node.roster import LiveRoster
 from quorumkit.util.addresses import Endpoint
+from quorumkit.util.files import discard_if_damaged
 from quorumkit.util.reporting import LogFunction, one_line
 from quorumkit.util.sealed_http import Refusal
 
@@ -321,6 +322,7 @@ def own_identity(
         CorruptFileError: keys are damaged, or missing although the node is locked.
     """
     if (directory / NODEKEY).exists():
+        discard_if_damaged(directory / RECORD_NAME)
         if transaction_manager and (directory / RECORD_NAME).exists() and read_record(directory).tm is None:
             add_tm_key(directory)  # private transactions were switched on since the last start
         identity = load_identity(directory, further)

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 
+from quorumkit.model.advice import with_names
 from quorumkit.model.node_status import (
     CERTIFICATE_EXPIRY,
     CERTIFICATE_PROBLEM,
@@ -36,6 +39,9 @@ _DAY = 86_400  # seconds
 _NOTICE = 14 * _DAY
 """Seconds before a certificate expires or a disk is full from which a node warns."""
 
+_NOT_COMPARED = re.compile(r"could not compare with ([\w-]+) \(")
+"""Finds the party in a problem of `private_words`, if it is the only one that does not answer."""
+
 _FROM_STATUS = frozenset(
     {NOT_READY, PEERS_MISSING, SLOW_BLOCK, CLOCK, PRIVATE, STUCK}
     | {"error", "injected_fault", "disk", "certificate", "missed_recovery"}
@@ -48,7 +54,11 @@ def problems_of(status: NodeStatus, parties: Mapping[str, str] | None = None) ->
     reported = [problem for problem in status.problems or () if problem.code not in _FROM_STATUS]
     found = [*_from_status(status, parties or {}), *reported]
     errors = {problem.code for problem in found if not problem.warning}
-    return [problem for problem in found if errors.isdisjoint(problem.kind.hidden_by)]
+    return [_named(problem, status) for problem in found if errors.isdisjoint(problem.kind.hidden_by)]
+
+
+def _named(problem: Problem, status: NodeStatus) -> Problem:
+    return replace(problem, text=with_names(problem.text, status.aliases)) if status.aliases else problem
 
 
 def _from_status(status: NodeStatus, parties: Mapping[str, str]) -> Iterator[Problem]:
@@ -57,7 +67,7 @@ def _from_status(status: NodeStatus, parties: Mapping[str, str]) -> Iterator[Pro
     if status.ready and not status.complete:
         yield Problem(PEERS_MISSING, f"{status.peers or 0} of {status.expected_peers} peers", "")
     if status.trouble:
-        yield Problem("error", status.trouble, "")
+        yield Problem("error", status.trouble, f"see `quorumkit logs {label_of(status)}`")
     if status.faults:
         text = f"injected fault: {fault_words(status.faults)} (quorumkit fault heal)"
         yield Problem("injected_fault", text, "")
@@ -125,3 +135,39 @@ def problems_in(statuses: Sequence[NodeStatus]) -> list[tuple[NodeStatus, Proble
         for problem in problems_of(status, parties)
         if problem.member not in away
     ]
+
+
+def causes_in(statuses: Sequence[NodeStatus]) -> list[tuple[NodeStatus, Problem]]:
+    """Like `problems_in`, for a reader: a failed connection comes first, and stands for what follows from it."""
+    found = problems_in(statuses)
+    return [
+        (status, cause)
+        for status in statuses
+        for cause in _causes([problem for each, problem in found if each is status], status)
+    ]
+
+
+def _causes(problems: Sequence[Problem], status: NodeStatus) -> list[Problem]:
+    def cause_of(problem: Problem) -> Problem:
+        causes = (each for each in problems if each.code in problem.kind.follows)
+        compared = _NOT_COMPARED.search(problem.text) if problem.code == PRIVATE else None
+        member = compared[1] if compared else problem.member
+        cause = next((each for each in causes if member and each.member in (None, member)), None)
+        return cause_of(cause) if cause else problem
+
+    cause = {problem: cause_of(problem) for problem in problems}
+    absences = [problem for problem in problems if problem.code == "validator_absent"]
+    halt = next((problem for problem in problems if problem.kind.stops_blocks), None)
+    if halt and absences and all(cause[each] != each for each in absences):
+        waits = (SLOW_BLOCK, NOT_READY) if status.state in ("waiting", "syncing", "stalled") else (SLOW_BLOCK,)
+        cause |= {each: cause[absences[0]] for each in problems if each == halt or each.code in waits}
+
+    def with_effects(problem: Problem) -> Problem:
+        effects = [each for each in problems if cause[each] == problem and each != problem]
+        shown = replace(problem, text=f"{problem.text}, so it sees no new blocks") if halt in effects else problem
+        if not all(each.warning for each in effects):  # a cause is as grave as its effects, whatever its kind
+            return shown.as_error()
+        return shown
+
+    first = dict.fromkeys(each for problem, each in cause.items() if each != problem)
+    return [*map(with_effects, first), *(each for each in problems if cause[each] == each and each not in first)]

@@ -235,7 +235,7 @@ def read_record(directory: Path) -> NodeRecord:
     """
     path = directory / RECORD_NAME
     try:
-        value: Any = read_json(path, what="node record", hint=RERENDER)
+        value: Any = read_json(path, what="node record", hint=_WRITTEN_AGAIN)
     except FileNotFoundError:
         raise CorruptFileError(f"{path}: there is no such file", hint=_WRITTEN_AGAIN) from None
     written = value.get("format") if isinstance(value, dict) else None

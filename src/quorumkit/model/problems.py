@@ -6,7 +6,7 @@ A new problem needs a row here, and then `make docs`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import Any, Literal
 
 Invariant = Literal["blocks", "heights", "validators", "peers", "clocks", "transactions", "private", "health"]
@@ -34,6 +34,9 @@ class Kind:
     """The invariant under which `check` reports the problem."""
     hidden_by: tuple[str, ...] = ()
     """Codes of problems that name its cause. It is not shown while the node has one of them as an error."""
+    follows: tuple[str, ...] = ()
+    """Codes of problems with a connection that cause it. Commands print only the cause (`health.causes_in`); the
+    metrics and the nodes' statuses have both, as alerts rely on their codes."""
     stops_blocks: bool = False
     """Whether the chain makes no blocks, as far as this node sees."""
     fails_up: bool = False
@@ -45,6 +48,8 @@ class Kind:
     checklist: Literal["validators", "private", "keys", "TLS", "link", "backups", "disks"] | None = None
     """The item of `doctor`'s checklist that cannot be "ok" beside the problem."""
 
+
+_NO_CONNECTION = ("link_down", "link_failed", "name_unresolved", "refused", "port_closed")
 
 OF_THE_NODE: Mapping[str, Kind] = {
     "not_ready": Kind("its [state](nodes.md#node-states) is not `running`", invariant="peers"),
@@ -75,6 +80,7 @@ OF_THE_NODE: Mapping[str, Kind] = {
         "private transactions are behind or wait, or a private contract is stopped. `reason` says why requests are "
         "refused",
         invariant="private",
+        follows=_NO_CONNECTION,
     ),
     "group_held": Kind(
         f"a private group has waited for a payload for {HELD_SECONDS} s",
@@ -141,6 +147,7 @@ OF_THE_CHAIN: Mapping[str, Kind] = {
         "a seat cannot vote: its member is not connected, is denied or expelled, does not run the seat's key, "
         "or has signed nothing for three of its turns and 20 s",
         invariant="validators",
+        follows=_NO_CONNECTION,
         checklist="validators",
     ),
     "no_quorum": Kind(
@@ -151,7 +158,7 @@ OF_THE_CHAIN: Mapping[str, Kind] = {
         invariant="validators",
         checklist="validators",
     ),
-    "member_absent": Kind("a peer without a seat is not connected", invariant="peers"),
+    "member_absent": Kind("a peer without a seat is not connected", invariant="peers", follows=_NO_CONNECTION),
     "peers_missing": Kind(
         "its client lacks a peer, whose name is not known",
         invariant="peers",
@@ -202,12 +209,14 @@ OF_MEMBERS: Mapping[str, Kind] = {
         "another member cannot connect to a port. `join` and `check` have all ports tried; a member's node has those "
         "of the exchange and the transaction manager tried about every 30 s",
         invariant="peers",
+        follows=("link_failed",),
     ),
     "link_down": Kind(
         "its [link](../how-to/one-port.md) has failed for 5 s to connect to a member; the text has the cause",
         warning=True,
         invariant="peers",
         hidden_by=("link_failed",),
+        follows=("refused", "port_closed", "name_unresolved"),
         checklist="link",
     ),
     "link_failed": Kind(
@@ -270,6 +279,12 @@ class Problem:
     @property
     def kind(self) -> Kind:
         return KINDS.get(self.code, _UNKNOWN)
+
+    def as_error(self) -> Problem:
+        """Returns a copy that is no warning, whatever its kind."""
+        error = replace(self)
+        object.__setattr__(error, "warning", False)
+        return error
 
     def __str__(self) -> str:
         return f"{self.text}: {self.remedy}" if self.remedy else self.text

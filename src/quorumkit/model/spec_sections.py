@@ -282,6 +282,14 @@ class ClientFlag:
     name: str
 
 
+def _without_v(value: Any) -> Any:
+    """Takes a version as the clients' tags have it: `v1.17.12`."""
+    return value.removeprefix("v") if isinstance(value, str) else value
+
+
+_Release = Annotated[str, Field(pattern=r"^\d+\.\d+\.\d+$"), BeforeValidator(_without_v)]
+
+
 def _cometbft_choice(value: Any) -> Any:
     chosen = [str(each).removeprefix("v") for each in (value if isinstance(value, list | tuple) else [value])]
     for each in chosen:
@@ -295,7 +303,7 @@ class EngineSpec(Part):
 
     kind: Annotated[str, OneOf(kinds)] = kinds()[0]
     """The client: go-ethereum (geth), or GoQuorum for QBFT, IBFT or Raft consensus."""
-    version: str = Field(default=engine_profile(kinds()[0]).default_version, pattern=r"^\d+\.\d+\.\d+$")
+    version: _Release = engine_profile(kinds()[0]).default_version
     """Default: 1.17.12 for geth; 1.13.15 for geth with clique, the last version that can seal; 24.4.1 for goquorum."""
     binary: str | None = None
     """Path of a client binary to use instead of building one; relative to the network directory."""
@@ -356,7 +364,7 @@ class TransactionManagerSpec(Part):
 
     kind: Literal["builtin", "tessera"] = "builtin"
     """`builtin`: Quorumkit's own (docs/reference/transaction-manager.md). `tessera`: Tessera."""
-    version: str = Field(default="24.4.2", pattern=r"^\d+\.\d+\.\d+$")
+    version: _Release = "24.4.2"
     """The tag of Tessera's image. It has no effect on a program set with `binary`."""
     binary: str | None = None
     """Tessera as a process: `bin/tessera` of its distribution, or a .jar; relative to the network directory. Default:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from quorumkit.errors import METHOD_NOT_FOUND, CorruptFileError, QuorumkitError
+from quorumkit.errors import METHOD_NOT_FOUND, QuorumkitError
 from quorumkit.util.files import to_json, write_atomic
 from quorumkit.util.unix_sockets import bound_socket
 
@@ -144,20 +144,15 @@ def write_info(state: Path, info: dict[str, Any]) -> None:
 
 
 def read_info(state: Path) -> dict[str, Any] | None:
-    """Reads what the node program of a state directory wrote about itself; None if there is no file.
-
-    Raises:
-        CorruptFileError: the file's content is invalid.
-    """
+    """Reads what the node program of a state directory wrote about itself; None if the file is missing, or damaged
+    by a loss of power."""
     path = state / INFO_NAME
     try:
         value = json.loads(path.read_bytes())
         if not isinstance(value["pid"], int) or not isinstance(value["created"], float | int):
             raise TypeError("pid")
-    except FileNotFoundError:
+    except (FileNotFoundError, ValueError, KeyError, TypeError):
         return None
-    except (ValueError, KeyError, TypeError):
-        raise CorruptFileError(f"{path}: invalid content", hint="remove it") from None
     return dict(value)
 
 

@@ -295,7 +295,7 @@ class NodeTask:
             self.exit_message = explained(error)
             self.restarts_at_once = error.restarts_at_once
         elif error is not None:
-            self._reporter.report(f"its {self.spec.words}", error)
+            self._reporter.report_until_ready(f"its {self.spec.words}", error)
             self.exit_message = one_line(f"{type(error).__name__}: {error}")
         else:
             self.exit_message = "it ended unexpectedly"
@@ -315,7 +315,7 @@ class NodeTask:
         finally:
             self._stop_timer = None
         if not task.cancelled() and (error := task.exception()) is not None and not isinstance(error, QuorumkitError):
-            self._reporter.report(f"the end of its {self.spec.words}", error)
+            self._reporter.report_until_ready(f"the end of its {self.spec.words}", error)
 
 
 class _TaskContext:

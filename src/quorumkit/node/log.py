@@ -151,6 +151,16 @@ class ErrorReporter:
         self._log = log
         self._on_change = on_change
         self._errors: dict[str, str] = {}
+        self._until_ready: set[str] = set()
+
+    def report_until_ready(self, about: str, error: BaseException) -> None:
+        """Like `report`, for an error of a start or an end of the node, which its next good start resolves."""
+        self._until_ready.add(about)
+        self.report(about, error)
+
+    def on_ready(self) -> None:
+        while self._until_ready:
+            self.note(self._until_ready.pop(), None)
 
     def report(self, about: str, error: BaseException) -> None:
         """Logs an unexpected exception and notes it for the node's status."""

@@ -14,7 +14,7 @@ from typing import Protocol
 
 from quorumkit import __version__
 from quorumkit.engines.storage import storage_of
-from quorumkit.errors import QuorumkitError
+from quorumkit.errors import CorruptFileError, EngineError, QuorumkitError
 from quorumkit.model.health import label_of
 from quorumkit.model.last_role import last_role, note_role
 from quorumkit.model.node_record import NodeRecord, read_record
@@ -25,8 +25,9 @@ from quorumkit.model.stores import for_node
 from quorumkit.node.group import Group, GroupExit, TaskServices, explained
 from quorumkit.node.link import LinkProcess
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
-from quorumkit.node.prepare import Preparation, Prepared, chain_reset_problem
+from quorumkit.node.prepare import Preparation, Prepared, chain_reset_problem, companion_parts
 from quorumkit.node.process import RestartPolicy
+from quorumkit.node.programs import lost_program, not_restarted, stamps_of
 from quorumkit.node.roster import LiveRoster
 from quorumkit.node.sealing import wait_for_seal
 from quorumkit.node.state import RunningState, Watch
@@ -98,6 +99,8 @@ class Node:
         """Probes the node's stores now, and updates its problems."""
         self.upkeep = Upkeep(directory, self.log)
         self.start_hooks: list[StartHook] = []
+        self._programs: dict[Path, int | None] = {}
+        """See `stamps_of`; from the last time that the programs were found."""
         self._preparation: Preparation | None = None
         self._group: Group | None = None
         self._watch: Watch | None = None
@@ -196,6 +199,36 @@ class Node:
         self.status.role = last_role(self.directory) or self.status.role
         self.roster.see_record(self._record)
 
+    def check_programs(self, record: NodeRecord | None = None) -> None:
+        """Checks that the programs for the next start are there: those of `record`, or by default those that run.
+        Blocks for a second if a file has changed.
+
+        Raises:
+            EngineError: a program is missing, or is another one now.
+        """
+        record, stamps = record or self.record, stamps_of(self._programs)
+        companion_parts(record, self.directory, override=self._tm_override)
+        if stamps == self._programs and record.engine == self.record.engine:
+            return
+        try:
+            Preparation(self.directory, record, self._log, self.reporter).find_binary(self._override)
+        except EngineError as error:
+            raise (
+                lost_program(error, record.engine.version) if self._override or record.engine.binary else error
+            ) from None
+        if record.engine == self.record.engine:
+            self._programs = stamps
+
+    async def check_restart(self) -> None:
+        """Raises NodeError if a restart would stop a running node for good, as a program is missing."""
+        if self.status.started:
+            try:
+                await asyncio.to_thread(lambda: self.check_programs(read_record(self.directory)))
+            except EngineError as error:
+                raise not_restarted(label_of(self.status), error) from None
+            except CorruptFileError:
+                pass  # the start puts the record back
+
     def start(self) -> None:
         """Makes the node run and restart after failures. If the node waits for a retry, starts it immediately and
         forgets earlier failures."""
@@ -263,9 +296,8 @@ class Node:
         except OSError as error:
             return GroupExit(f"{error.filename or self.directory}: {error.strerror or error}")
         except Exception as error:
-            self.reporter.report("the supervision of the node", error)
+            self.reporter.report_until_ready("the supervision of the node", error)
             return GroupExit(one_line(f"{type(error).__name__}: {error}"))
-        self.reporter.note("the supervision of the node", None)
         return exit_
 
     async def _may_start(self) -> bool:
@@ -313,7 +345,7 @@ class Node:
     async def _run_group(self, prepared: Prepared) -> GroupExit:
         """Runs the node's parts until a required one exits, or until the node should stop."""
         client = prepared.client
-        self.status.build = prepared.build
+        self.status.build, self._programs = prepared.build, stamps_of(prepared.programs)
         # Nodes with their own keys receive the spec when the node program starts; other nodes read it here.
         self.status.configured = self._created if self.gate else time.time()
         group = Group(
@@ -345,6 +377,7 @@ class Node:
     async def _note_ready(self, group: Group, watch: Watch) -> None:
         await group.ready()
         await watch.is_checked.wait()  # a client that is about to be refused must not count as started
+        self.reporter.on_ready()
         self._state.on_all_ready()
 
     def _update_processes(self) -> None:

@@ -58,6 +58,8 @@ class Prepared:
     """Name of the client's process."""
     build: ClientBuild | None = None
     """The client's build."""
+    programs: Sequence[Path] = ()
+    """The files of the client and its helper programs."""
 
 
 class Preparation:
@@ -119,7 +121,11 @@ class Preparation:
         names = tuple(spec.name for spec in companions)
         after: list[PartSpec] = [replace(spec, after=(*spec.after, *names)) for spec in processes]
         return Prepared(
-            [*after, *companions], genesis, client=client_of(processes).name, build=self._build_of(binary, override)
+            [*after, *companions],
+            genesis,
+            client=client_of(processes).name,
+            build=self._build_of(binary, override),
+            programs=[each.path for each in (binary, *binary.helpers.values())],
         )
 
     def find_binary(self, override: Path | None) -> Binary:

@@ -239,6 +239,8 @@ class Program:
         await asyncio.gather(*(node.stop() for node in self._named(names)))
 
     async def _restart(self, names: list[str]) -> None:
+        for node in self._named(names):
+            await node.check_restart()
         try:
             await self._stop(names)
         finally:  # even if the caller has disconnected
@@ -288,7 +290,7 @@ class Program:
         except (QuorumkitError, OSError):
             pass
         except Exception as error:
-            node.reporter.report("its record", error)
+            node.reporter.report_until_ready("its record", error)
         for extension in self._options.extensions:
             extension.attach(node)
         self._network = node.network or self._network

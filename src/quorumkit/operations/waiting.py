@@ -15,6 +15,7 @@ from quorumkit.model.health import (
     PEERS_MISSING,
     SLOW_BLOCK,
     UNKNOWN_MEMBER,
+    causes_in,
     label_of,
     problems_in,
 )
@@ -102,7 +103,7 @@ async def wait_until_complete(
         if not _is_complete(status):
             missing.setdefault(_shortcoming(status), []).append(status.name)
     late = [f"{', '.join(names)} {'is' if len(names) == 1 else 'are'} {text}" for text, names in missing.items()]
-    late += dict.fromkeys(str(each) for _, each in problems_in(statuses) if each.code not in _SHORTCOMINGS)
+    late += dict.fromkeys(str(each) for _, each in causes_in(statuses) if each.code not in _SHORTCOMINGS)
     raise WaitTimeoutError(
         f"not complete after {timeout or round(clock() - began):g} s: {'; '.join(late) or 'no node answered'}",
         hint="the network keeps running: see `quorumkit status` and `quorumkit logs NODE`; `quorumkit down` stops it",

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from quorumkit.errors import CorruptFileError
 from quorumkit.model.engine import named_ports
 from quorumkit.model.node_directory import NODE_VARIABLE
-from quorumkit.util.files import read_json, to_json, write_if_changed
+from quorumkit.util.files import read_json, sync_file, to_json, write_if_changed
 from quorumkit.util.text import read_path_variable
 
 if TYPE_CHECKING:
@@ -88,7 +88,9 @@ class Launch:
         return cls(options, output if output and Path(output).is_file() else None)
 
     def write(self, node: Path) -> None:
-        write_if_changed(node / LAUNCH_NAME, to_json({"format": 1, "options": self.options, "output": self.output}))
+        content = to_json({"format": 1, "options": self.options, "output": self.output})
+        if write_if_changed(node / LAUNCH_NAME, content):
+            sync_file(node / LAUNCH_NAME)  # nothing else has the options after a reboot
 
     def arguments(self, node: Path) -> list[str]:
         """Returns the options for a start in the background, which writes rotated logs."""

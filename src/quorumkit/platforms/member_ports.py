@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 
 from quorumkit.errors import CorruptFileError, SpecError
@@ -12,6 +13,7 @@ from quorumkit.model.network import NodeEndpoints
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.ports import EXCHANGE_PORT, P2P_PORT, RPC_PORT, TM_PORT, can_listen, first_free_port
+from quorumkit.platforms.reservations import Reservation, open_reservations
 from quorumkit.util.addresses import LOOPBACK, Endpoint, is_literal_address
 
 
@@ -40,7 +42,8 @@ class MemberPorts:
 
 def member_ports(spec: NetworkSpec, node: Path) -> MemberPorts:
     """Returns the ports of the member's node in the directory `node`. Each is the spec's, or else the one that the node
-    had before, as firewalls depend on it. A new node gets the usual port, or the next free one.
+    had before, as firewalls depend on it. A new node gets the usual port, or the next one that is free and that no
+    stopped network has reserved. Reserves the ports.
 
     Raises:
         SpecError: the spec has no `member.host`.
@@ -52,12 +55,17 @@ def member_ports(spec: NetworkSpec, node: Path) -> MemberPorts:
     named = {name: port.number for name, port in spec.engine_profile.ports(spec.consensus.kind).items()}
     usual = {"exchange": EXCHANGE_PORT, "p2p": P2P_PORT, "rpc": RPC_PORT, **named}
     usual |= {"tm": TM_PORT} if spec.transaction_manager else {}
-    ports = _ports_before(node, member.ordinal) | spec.ports.model_dump(exclude_none=True)
-    for kind in usual:
-        if spec.link.port and kind != "rpc":  # unused, but a change would make Compose replace the container
-            ports.setdefault(kind, usual[kind])
-        elif kind not in ports:
-            ports[kind] = first_free_port(rpc_bind if kind == "rpc" else bind, usual[kind], without=ports.values())
+    # With a link the others are unused, but a change would make Compose replace the container.
+    used = {kind: rpc_bind if kind == "rpc" else bind for kind in usual if kind == "rpc" or not spec.link.port}
+    with open_reservations(node.parent.parent) as reservations:
+        ports = _ports_before(node, member.ordinal, reservations.mine) | spec.ports.model_dump(exclude_none=True)
+        for kind in usual:
+            if kind not in used:
+                ports.setdefault(kind, usual[kind])
+            elif kind not in ports:
+                taken = {*ports.values(), *chain(*reservations.of_others_at(used[kind]))}
+                ports[kind] = first_free_port(used[kind], usual[kind], without=taken)
+        reservations.mine.ports = {f"{kind}@{at}": range(ports[kind], ports[kind] + 1) for kind, at in used.items()}
     rpc = Endpoint(rpc_bind, ports["rpc"])
     endpoints = NodeEndpoints(
         p2p=Endpoint(host, ports["p2p"]),
@@ -88,10 +96,13 @@ def _host_of(spec: NetworkSpec) -> str:
     return spec.member.host
 
 
-def _ports_before(node: Path, ordinal: int) -> dict[str, int]:
+def _ports_before(node: Path, ordinal: int, reserved: Reservation) -> dict[str, int]:
     ports: dict[str, int] = {}
     with contextlib.suppress(CorruptFileError):  # the node reports that itself
         for own in (each for each in ExchangeStore(node).read_documents() if each.ordinal == ordinal):
             ports = ExchangeStore(node).read_direct_ports() if own.has_link else own.all_ports
+            for kind, block in reserved.ports.items():
+                if kind.startswith("rpc@"):  # in case the record is lost
+                    ports["rpc"] = block.start
         ports["rpc"] = read_record(node).endpoints.rpc_bind.port
     return ports

@@ -106,13 +106,30 @@ def first_free_port(host: str, first: int, *, without: Collection[int]) -> int:
 
 def can_listen(host: str, port: int) -> bool:
     """Returns whether a server could listen at this literal address and port now."""
+    return _bind_error(host, port) is None
+
+
+def why_not_free(host: str, port: int) -> tuple[str, str]:
+    """Returns why no server can listen at a port, as the words after "port N", and the way out."""
+    if isinstance(_bind_error(host, port), PermissionError):
+        return "is only for root", f"run `sudo sysctl net.ipv4.ip_unprivileged_port_start={port}`"
+    return f"is taken{port_holder(port)}", "stop the process that uses it"
+
+
+def port_error(kind: str, port: int, otherwise: str) -> PortError:
+    """Returns the error for a port of the spec's `ports` that is not free. `otherwise` is a second way out."""
+    what, way = why_not_free(LOOPBACK, port)
+    return PortError(f"ports.{kind}: port {port} {what}", hint=f"{way}, or {otherwise}")
+
+
+def _bind_error(host: str, port: int) -> OSError | None:
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             probe.bind((host, port))
-    except OSError:
-        return False
-    return True
+    except OSError as error:
+        return error
+    return None
 
 
 def choose_each(
@@ -145,12 +162,13 @@ def choose_each(
         for ordinal, port in enumerate(held, start=1)
         if ordinal not in gone and port not in running and not port_is_free(port)
     ]
-    if fixed and (taken or (held and requested not in (None, held[0]))):
-        port = taken[0] if taken else held[0]
-        what = f"port {port} is taken{port_holder(port)}" if taken else f"node1 listens on {port}"
+    if fixed and taken:
+        what, way = why_not_free(LOOPBACK, taken[0])
+        raise PortError(f"ports.{kind}: port {taken[0]} {what}, and the nodes' ports cannot change now", hint=way)
+    if fixed and held and requested not in (None, held[0]):
         raise PortError(
-            f"ports.{kind}: {what}, and the nodes' ports cannot change now",
-            hint="stop the process that uses it" if taken else f"`quorumkit down` first, or restore ports.{kind}",
+            f"ports.{kind}: node1 listens on {held[0]}, and the nodes' ports cannot change now",
+            hint=f"`quorumkit down` first, or restore ports.{kind}",
         )
     if requested is None and held and not taken:
         new = _block_after(reservations, kind, held, total - len(held)) if len(held) < total else range(0)
@@ -215,7 +233,7 @@ def _taken(reservations: Reservations, kind: str) -> list[range]:
     """Returns the ports that other networks have reserved, and this network for other kinds: the blocks of some kinds
     come from the same range."""
     own = [block for name, block in reservations.mine.ports.items() if name not in (kind, kind + _APART)]
-    return [*own, *(block for other in reservations.others for block in other.ports.values())]
+    return [*own, *reservations.of_others_at(LOOPBACK)]
 
 
 def _choose_block(
@@ -231,10 +249,7 @@ def _choose_block(
         return _free_block(kind, total, _taken(reservations, kind))
     for port in range(requested, requested + total):
         if port not in running and not port_is_free(port):
-            raise PortError(
-                f"ports.{kind}: port {port} is taken{port_holder(port)}",
-                hint=f"stop the process that uses it, or change or remove ports.{kind} in {SPEC_NAME}",
-            )
+            raise port_error(kind, port, f"change or remove ports.{kind} in {SPEC_NAME}")
     return requested
 
 

@@ -22,14 +22,15 @@ from quorumkit.engines.node_files import client_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import (
     CorruptFileError,
+    EngineError,
     NodeError,
     NotRunningError,
-    PortError,
     QuorumkitError,
     RuntimeUnavailableError,
 )
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory_owner import check_may_start
 from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names
 from quorumkit.model.node_keys import load_identity
 from quorumkit.model.node_record import (
@@ -42,13 +43,14 @@ from quorumkit.model.node_record import (
 from quorumkit.model.spec import NetworkSpec, gateway_endpoint
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.control import HEALTH_PORT_VARIABLE, SOCKET_NAME
+from quorumkit.node.programs import lost_program, not_restarted
 from quorumkit.platforms.addons import CONFIG, gateway_config
 from quorumkit.platforms.base import CONTROL_TIMEOUT, PROGRAMS_POLL, Command, PlatformTerms, Route, Storage, Unit
 from quorumkit.platforms.credentials import pass_credentials
 from quorumkit.platforms.founder import prepare_founding_mark
 from quorumkit.platforms.identities import ensure_join_secret
 from quorumkit.platforms.node_program import NodeProgram, NodePrograms, all_of, spawn
-from quorumkit.platforms.ports import choose_each, held_ports, lost_records, port_holder, port_is_free
+from quorumkit.platforms.ports import choose_each, held_ports, lost_records, port_error, port_is_free
 from quorumkit.platforms.reservations import open_reservations
 from quorumkit.platforms.storage import Inventory
 from quorumkit.util.addresses import LOOPBACK, Endpoint
@@ -91,6 +93,7 @@ class ProcessPlatform:
         requested, installer = self._spec.engine, self._installer()
         if progress is None:
             return self._build(self._find(requested.version, override=self._binary, image=requested.image))
+        check_may_start(self._directory)
         binary = installer.install(requested.version, override=self._binary, image=requested.image, progress=progress)
         if self._spec.gateway and shutil.which("haproxy") is None:
             raise RuntimeUnavailableError(
@@ -233,6 +236,7 @@ class ProcessPlatform:
         if names is not None:
             await self._programs.call_each("node_start", names)
             return False
+        check_may_start(self._directory)
         return await (self._start_each(progress) if self._exchanged else self._start_shared(progress))
 
     async def _pass_credentials(self, *, is_up: bool = False) -> None:
@@ -403,11 +407,12 @@ class ProcessPlatform:
             await self._programs.call_each("node_restart", names)
             return
         # The node programs write their nodes' records themselves, from the spec and their arguments.
-        binary = (
-            Path(build.binary)
-            if build.binary
-            else (await asyncio.to_thread(self._find, build.version, image=build.image)).path
-        )
+        check_may_start(self._directory)
+        named = Path(build.binary) if build.binary else None
+        try:
+            binary = (await asyncio.to_thread(self._find, build.version, override=named, image=build.image)).path
+        except EngineError as error:
+            raise not_restarted(", ".join(names), lost_program(error, build.version)) from None
         arguments = await asyncio.to_thread(self._own_arguments)
         for name in names:
             program = self._programs[name]
@@ -483,10 +488,7 @@ def _check_free(spec: NetworkSpec) -> None:
     gateway = gateway_endpoint(spec)
     for kind, port in {"health": spec.ports.health, "gateway": gateway.port if gateway else None}.items():
         if port and not port_is_free(port):
-            raise PortError(
-                f"ports.{kind}: port {port} is taken{port_holder(port)}",
-                hint=f"stop the process that uses it, or set another ports.{kind} in {SPEC_NAME}",
-            )
+            raise port_error(kind, port, f"set another ports.{kind} in {SPEC_NAME}")
 
 
 def _on_loopback(port: int | None) -> Endpoint | None:

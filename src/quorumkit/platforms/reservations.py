@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.model.spec_file import SPEC_NAME
+from quorumkit.util.addresses import LOOPBACK
 from quorumkit.util.files import cache_directory, to_json, write_atomic
 
 
@@ -20,7 +21,7 @@ class Reservation:
     """Ports and subnet that one network has reserved."""
 
     ports: dict[str, range] = field(default_factory=dict)
-    """Blocks of loopback ports, by kind (`rpc`, `p2p`)."""
+    """Blocks of loopback ports, by kind (`rpc`, `p2p`). A member's ports have their address: `rpc@10.0.0.1`."""
     subnet: str | None = None
     starting: tuple[int, float] | None = None
     """Process that last began to start the network: its id and creation time."""
@@ -47,8 +48,14 @@ class Reservations:
     starting: dict[Path, tuple[int, float] | None]
     """Directories of the other networks, and the process that began to start each."""
 
+    def of_others_at(self, host: str) -> list[range]:
+        """Returns the ports of other networks that a server at this address would take from them."""
+        blocks = ((kind.partition("@")[2] or LOOPBACK, b) for each in self.others for kind, b in each.ports.items())
+        return [block for other, block in blocks if other == host or {other, host} & _ALL_ADDRESSES]
+
 
 _FILE = "holdings.json"
+_ALL_ADDRESSES = {"0.0.0.0", "::"}  # noqa: S104
 
 
 def read_reservations() -> dict[str, Reservation]:

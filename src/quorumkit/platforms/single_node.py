@@ -14,22 +14,42 @@ import psutil
 from quorumkit.engines.base import Binary, installer_of
 from quorumkit.engines.binaries import installer_for, only_for
 from quorumkit.engines.node_files import client_of
-from quorumkit.errors import NotRunningError, RpcError, UsageError
+from quorumkit.errors import CorruptFileError, NotRunningError, RpcError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Network, NodeEndpoints
-from quorumkit.model.node_record import ClientBuild, read_record, record_build
+from quorumkit.model.node_record import ClientBuild, NodeRecord, read_record, record_build
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.node.control import SOCKET_NAME
-from quorumkit.platforms.base import PROGRAMS_POLL, Command, PlatformTerms, Route, Storage, Unit
+from quorumkit.platforms.base import CONTROL_TIMEOUT, PROGRAMS_POLL, Command, PlatformTerms, Route, Storage, Unit
 from quorumkit.platforms.credentials import pass_credentials
 from quorumkit.platforms.launch import Launch, read_launch
 from quorumkit.platforms.node_program import program_of, spawn
 from quorumkit.platforms.storage import Inventory
 from quorumkit.util.reporting import Progress
-from quorumkit.util.tasks import run_in_thread
+from quorumkit.util.tasks import run_in_thread, until
 
 _IN_CONTAINER = Path("/node")
 """The node's directory in a container or pod."""
+
+
+async def regain_record(directory: NetworkDirectory) -> None:
+    """Starts a stopped member's node whose record is damaged, as by a loss of power, and waits until it has written
+    the record again. No command can open the directory before."""
+    node = directory.path.absolute()
+
+    async def find_record() -> NodeRecord | None:
+        with contextlib.suppress(CorruptFileError):
+            return read_record(node)
+        return None
+
+    launch, program = None if await find_record() else read_launch(node), program_of(node)
+    if launch and "exchange" in launch.options and node.stat().st_uid == os.geteuid():
+        with program.starting_or_stopping():
+            if not program.process():
+                await spawn(program, launch.arguments(node))
+        with contextlib.suppress(TimeoutError):  # the command then names the file
+            async with asyncio.timeout(CONTROL_TIMEOUT):
+                await until(find_record)
 
 
 class SingleNodePlatform:

@@ -62,18 +62,28 @@ def write_new(path: Path, content: bytes, *, mode: int = PUBLIC_MODE) -> None:
 def write_if_changed(path: Path, content: bytes, *, keep: Callable[[bytes, bytes], bytes] | None = None) -> bool:
     """Writes a file that can be created again, but only if its content differs. Returns whether it was written.
 
-    `keep` merges the existing content with the new `content`. Its exceptions are passed on.
+    `keep` merges the existing content with the new `content`. Its exceptions are passed on. Only a replacement is
+    flushed to disk, so that a loss of power takes no file that was there before.
     """
     try:
         existing = path.read_bytes()
     except FileNotFoundError:
-        pass
-    else:
-        content = keep(existing, content) if keep else content
-        if existing == content:
-            return False
-    write_atomic(path, content, durable=False)
-    return True
+        write_atomic(path, content, durable=False)
+        return True
+    content = keep(existing, content) if keep else content
+    if existing != content:
+        write_atomic(path, content)
+    return existing != content
+
+
+def discard_if_damaged(path: Path) -> None:
+    """Deletes a JSON file that is about to be written again, if it is empty, cut off or otherwise no JSON."""
+    try:
+        json.loads(path.read_bytes())
+    except ValueError:
+        path.unlink(missing_ok=True)
+    except OSError:
+        pass  # its reader reports that
 
 
 def private_directory(path: Path) -> Path:
@@ -173,16 +183,16 @@ def sync_trees(roots: Iterable[Path]) -> None:
     """Flushes every file below `roots` to disk. Flushes run in parallel, so that the disk can combine the writes."""
     files = [Path(folder) / name for root in roots for folder, _, names in os.walk(root) for name in names]
     with ThreadPoolExecutor(_SYNCS_AT_ONCE) as pool:
-        for _ in pool.map(_sync, files):
+        for _ in pool.map(sync_file, files):
             pass
 
 
 def sync_directory(path: Path) -> None:
     """Flushes the names in a directory to disk, so that a rename survives a power failure."""
-    _sync(path)
+    sync_file(path)
 
 
-def _sync(path: Path) -> None:
+def sync_file(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -313,8 +313,8 @@ def test_list_shows_groups_and_parties_that_do_not_answer(bank: FakeParties, com
     assert rows(command("list node1")) == [
         [contract, "node1, insurer", "waiting for insurer"],
         [""],
-        ["GROUP", "CHAIN ID", "PATH OF ITS URL"],
-        ["node1, insurer", "77", "/private/group/77"],
+        ["GROUP", "CHAIN ID", "FINAL", "PATH OF ITS URL"],
+        ["node1, insurer", "77", "no", "/private/group/77"],
     ]
     listed = command("list --json").json
     assert (listed["contracts"][0]["state"], listed["groups"][0]["contracts"]) == ("waiting", [contract])
@@ -368,6 +368,18 @@ def test_list_says_who_must_upgrade(bank: FakeParties, command: Command) -> None
     shown = command("list --json").json
     assert [each["name"] for each in shown["not_final"][0]["outdated"]] == ["node2"]
     assert (shown["contracts"][0]["state"], shown["contracts"][0]["final"]) == ("held", False)
+
+
+def test_list_shows_which_groups_are_final(bank: FakeParties, command: Command) -> None:
+    bank.found(77, "node1", "node2")
+    bank.found(78, "node1", "node3")
+    node = bank.nodes["node1"]
+    contracts = [each | {"final": True} for each in node.answers["quorumkit_privateContracts"]()]
+    node.answers["quorumkit_privateContracts"] = lambda *_: contracts
+    group = {"parties": [bank.keys["node3"], bank.keys["node1"]], "outdated": [], "text": "node3 has not signed"}
+    node.answers["quorumkit_privateStatus"] = {"notFinal": [group]}
+    assert [row[1:3] for row in rows(command("list node1"))[-2:]] == [["77", "yes"], ["78", "no"]]
+    assert [each["final"] for each in command("list node1 --json").json["groups"]] == [True, False]
 
 
 def test_incident_is_acknowledged_on_each_node_that_has_it(bank: FakeParties, command: Command) -> None:

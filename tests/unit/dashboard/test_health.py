@@ -108,7 +108,7 @@ def test_nodes_are_not_blamed_for_stopped_peers() -> None:
     [
         ({"block": 79}, "21 blocks behind"),
         ({"peers": 2}, "2 of 4 peers"),
-        ({"trouble": "its log: no room"}, "its log: no room"),
+        ({"trouble": "its log: no room"}, "its log: no room: see `quorumkit logs node5`"),
         ({"figures": {"waits_for": "votes of node2"}}, "waiting for a block: votes of node2"),
     ],
 )

@@ -1,6 +1,7 @@
 """The probes and the repair on a real node's directory, with a fake JSON-RPC server and no clients."""
 
 import asyncio
+import json
 import os
 from unittest.mock import AsyncMock
 
@@ -16,6 +17,7 @@ from quorumkit.membership.start_check import check_start
 from quorumkit.node.node import Node
 from support.fake_geth import FakeGeth
 from support.logs import Log
+from support.problems import assert_ends
 from support.waiting import until
 
 pytestmark = pytest.mark.virtual_time
@@ -64,8 +66,10 @@ async def test_lost_key_is_a_problem_until_it_is_back_and_lost_configuration_hea
     (path / "geth.toml").unlink()
     (path / "tm/tm.key").rename(path / "key")
     assert (await node.says()).startswith("cannot_restart")
+    during = node.node.problems.all
     (path / "key").rename(path / "tm/tm.key")
     assert not await node.says()
+    assert_ends("cannot_restart", during, node.node.problems.all)
     assert (path / "geth.toml").read_bytes() == settings
 
 
@@ -116,7 +120,23 @@ async def test_probe_without_a_result_is_not_green_for_long(path, monkeypatch):
     monkeypatch.setattr(extension, "_UNPROVEN_AFTER", 0)
     running = asyncio.create_task(node.duties.run())
     await until(lambda: [each.code for each in node.node.problems.all] == ["unproven"])
+    during = node.node.problems.all
+    probes.unix_http_get.return_value = 200, b'{"damage": null, "failure": null}'
+    await until(lambda: not node.node.problems.all)
+    assert_ends("unproven", during, node.node.problems.all)
     running.cancel()
+
+
+async def test_problems_of_a_store_end_when_it_works_again(path):
+    node = Probed(path)
+
+    async def found(damage=None, failure=None):
+        probes.unix_http_get.return_value = 200, json.dumps({"damage": damage, "failure": failure})
+        await node.says()
+        return node.node.problems.all
+
+    assert_ends("store_damaged", await found(damage="a page is zeros"), await found())
+    assert_ends("store_fails", await found(failure="cannot be written"), await found())
 
 
 async def test_repair_keeps_the_old_files_and_needs_another_copy_of_the_chain(path, monkeypatch):

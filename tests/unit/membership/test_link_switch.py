@@ -21,6 +21,7 @@ from quorumkit.node.link import EXCHANGE_SOCKET, LinkReport
 from quorumkit.util.tasks import background_tasks
 from support.exchange_nodes import form
 from support.exchange_samples import document_of, spec_of
+from support.problems import assert_ends
 from support.waiting import until
 
 pytestmark = pytest.mark.virtual_time
@@ -107,6 +108,9 @@ async def test_running_link_gets_new_credentials_and_loses_a_denied_member(pair,
             await until(lambda: expires() >= before + 3600)
             first.link.failure = "the link keeps exiting"
             await until(lambda: problems_of(first).get("link_failed") == first.link.failure)
+            during, first.link.failure = first.exchange.roster.problems.all, None
+            await until(lambda: "link_failed" not in problems_of(first))
+            assert_ends("link_failed", during, first.exchange.roster.problems.all)
 
         first.link.report = LinkReport("the link cannot listen")
         with pytest.raises(PortError, match="cannot listen"):
@@ -125,6 +129,9 @@ async def test_member_keeps_its_ports_while_a_link_could_cut_off_another(pair, m
             await first.exchange.check_link()
         first.exchange.set_peer_access("node2", allowed=False)
         assert first.settings.bind.port in await first.exchange.check_link()
+        during = first.exchange.roster.problems.all
+        await restart(first, port)
+        assert_ends("link_refused", during, first.exchange.roster.problems.all)
 
 
 @pytest.mark.parametrize(
@@ -196,6 +203,14 @@ def test_only_a_lasting_failure_is_a_problem_and_is_logged_once(monkeypatch, rep
         assert words in problem.text
     assert reports.local.log_throttled.call_count == 1
     assert reports.after(1, CONNECTED) == []
+
+
+def test_problems_of_the_link_end_with_their_causes(monkeypatch):
+    reports, missing = Reports(monkeypatch), UsageError("tls.key is missing")
+    reports.after(0, LinkReport(), missing)
+    during, after = reports.after(GRACE, LinkReport(), missing), reports.after(1, CONNECTED)
+    assert_ends("link_down", during, after)
+    assert_ends("link_files", during, after)
 
 
 def test_certificate_is_a_warning_for_two_weeks_and_then_an_error(monkeypatch):

@@ -29,13 +29,18 @@ from support.invited_nodes import (
     until_known,
 )
 from support.ports import free_ports
+from support.problems import assert_ends
 from support.waiting import until
 
 pytestmark = pytest.mark.virtual_time
 
 
 def problems(node: Participant) -> dict[str, str]:
-    return {each.code: str(each) for each in exchange_of(node).roster.problems.all}
+    return {each.code: str(each) for each in listed(node)}
+
+
+def listed(node: Participant):
+    return exchange_of(node).roster.problems.all
 
 
 def copy_of(nodes, node: Participant, folder: str) -> Participant:
@@ -74,10 +79,12 @@ async def test_old_machine_of_a_member_that_has_moved_stands_aside(exchange_node
         await exchange_of(bank).sync_all()
         assert port_of(2, bank) == new.settings.bind.port
 
+        during = listed(old)
         await asyncio.gather(old.die(), new.die())
         await started(old)  # the member moves back
         await until(lambda: port_of(2, bank) == old.settings.bind.port, "the bank has the old address again")
         assert not problems(old)
+        assert_ends("second_copy", during, listed(old))
 
 
 async def test_members_name_the_closed_ports(exchange_nodes) -> None:
@@ -91,8 +98,10 @@ async def test_members_name_the_closed_ports(exchange_nodes) -> None:
         assert await exchange_of(insurer).connect_back() == ["bank"]
         assert f"bank cannot connect to this node's port {port}: open" in problems(insurer)["port_closed"]
         assert not problems(bank)
+        during = listed(insurer)
         with socket.create_server(("127.0.0.1", port)):
             await until(lambda: not problems(insurer), "the node notices by itself that the port is open")
+        assert_ends("port_closed", during, listed(insurer))
 
 
 async def test_invited_member_stays_a_peer_without_its_host_name(exchange_nodes, monkeypatch) -> None:
@@ -104,7 +113,9 @@ async def test_invited_member_stays_a_peer_without_its_host_name(exchange_nodes,
             outage.setattr(Resolver, "is_missing", lambda self, host: True)
             await until(lambda: "the host name of insurer" in problems(bank).get("name_unresolved", ""), "the problem")
             assert peer_names(bank) == {"insurer"}
+            during = listed(bank)
         await until(lambda: not problems(bank), "the name is back")
+        assert_ends("name_unresolved", during, listed(bank))
 
 
 async def test_node_from_before_its_rotations_says_so_and_a_rotation_heals_it(exchange_nodes) -> None:
@@ -121,11 +132,13 @@ async def test_node_from_before_its_rotations_says_so_and_a_rotation_heals_it(ex
         await started(restored)
         assert "`quorumkit keys rotate --key account --again`" in problems(restored)["keys_outdated"]
         assert exchange_of(bank)._local.contacts.troubled == {2}
+        during = listed(restored)
 
         identity = await change_files(restored, "account")
         await exchange_of(restored).apply_keys()
         await until_known(identity, bank)
         await until(lambda: not problems(restored) and not exchange_of(bank)._local.contacts.troubled, "it is healed")
+        assert_ends("keys_outdated", during, listed(restored))
 
 
 async def test_early_backup_returns_with_an_invitation_of_any_member(exchange_nodes) -> None:
@@ -144,6 +157,7 @@ async def test_early_backup_returns_with_an_invitation_of_any_member(exchange_no
         await exchange_of(customs).sync_all()
         assert "--returning" in problems(early)["unknown_member"]
         assert peer_names(early) == {"bank"}
+        during = listed(early)
 
         with pytest.raises(NodeError, match="for the present node key of port"):
             await exchange_of(early).come_back(await invite_back(customs, "port"))
@@ -152,6 +166,7 @@ async def test_early_backup_returns_with_an_invitation_of_any_member(exchange_no
         assert early.record.identity == insurer.record.identity
         await until_all_are_peers(early, port, customs)
         await until(lambda: not problems(early), "it accepts the others")
+        assert_ends("unknown_member", during, listed(early))
         assert not await exchange_of(early).come_back(invitation)
 
 

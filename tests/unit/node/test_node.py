@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import signal
+import sys
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -14,10 +15,12 @@ from typing import Any
 import psutil
 import pytest
 
+from quorumkit.engines.base import Binary
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import ProcessSpec, TaskSpec
-from quorumkit.errors import RpcError
+from quorumkit.errors import EngineError, NodeError, RpcError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.health import problems_of
 from quorumkit.model.network import plan
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord
 from quorumkit.node import log as trouble
@@ -34,6 +37,7 @@ from support import fake_engine
 from support.fake_engine import driver, install
 from support.fake_engine.engine import ENGINE
 from support.logs import Log
+from support.problems import assert_ends
 from support.running_node import run_node
 from support.samples import endpoints_number, fixed_addresses, identity_number, spec_of
 from support.waiting import until
@@ -467,3 +471,60 @@ async def test_node_is_not_running_while_its_remaining_processes_are_stopped(dir
         assert {error.removeprefix("its engine: ") for state, error in seen if state == "restarting"} == {
             "killed by SIGKILL"
         }
+
+
+@pytest.mark.parametrize("where", ["the supervision of the node", "its task", "the end of its task"])
+async def test_unexpected_error_of_a_start_ends_with_the_next_good_one(directory, monkeypatch, where) -> None:
+    """The disk refuses writes for a while."""
+    is_broken = True
+
+    def write(place):
+        if is_broken and place == where:
+            raise RuntimeError("Operation not permitted")
+
+    async def work(context):
+        write("its task")
+        context.ready()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            write("the end of its task")
+
+    def parts(*_, **__):
+        write("the supervision of the node")
+        return [TaskSpec(name="task", run=work)]
+
+    monkeypatch.setattr("quorumkit.node.prepare.companion_parts", parts)
+    async with supervised_node(directory) as supervised:
+        status = supervised.node.status
+        supervised.node.start()
+        await until(lambda: status.ready or status.trouble)
+        await supervised.node.stop()
+        assert status.trouble.startswith(f"{where}: RuntimeError")
+        during, is_broken = problems_of(status), False
+        supervised.node.start()
+        await supervised.is_running()
+        assert_ends("error", during, problems_of(status))
+
+
+async def test_node_notices_that_its_client_is_gone_and_refuses_a_restart(directory, tmp_path, monkeypatch) -> None:
+    (client := tmp_path / "client").symlink_to(sys.executable)
+    searches = []
+
+    def find(version, **_):
+        searches.append(version)
+        if not client.exists():
+            raise EngineError(f"{client}: no such file")
+        return Binary(Path(sys.executable), version, "", helpers={"helper": Binary(client, version, "")})
+
+    monkeypatch.setattr(install.INSTALLER, "find", find)
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await supervised.is_running()
+        await supervised.node.check_restart()
+        assert len(searches) == 1, "unchanged programs are not read again"
+        client.unlink()
+        with pytest.raises(NodeError, match=r"node1 keeps running, as it could not start again: .*no such file"):
+            await supervised.node.check_restart()
+        client.symlink_to(sys.executable)
+        await supervised.node.check_restart()

@@ -20,7 +20,7 @@ from filelock import FileLock
 
 from quorumkit import __version__
 from quorumkit.engines.base import ValidatorSet
-from quorumkit.errors import CorruptFileError, NodeError, PortError, RpcError
+from quorumkit.errors import NodeError, PortError, RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import ClientBuild, read_record, record_build
@@ -255,8 +255,7 @@ async def test_health_port_in_use_is_reported_and_cleaned_up(network: NetworkDir
 
 
 @pytest.mark.parametrize("content", ["", "[]", "{}", json.dumps({"pid": "1", "created": 0})])
-def test_foreign_info_file_is_reported(tmp_path: Path, content: str) -> None:
+def test_damaged_info_file_counts_as_missing(tmp_path: Path, content: str) -> None:
     assert read_info(tmp_path) is None
     (tmp_path / INFO_NAME).write_text(content)
-    with pytest.raises(CorruptFileError, match="invalid content"):
-        read_info(tmp_path)
+    assert read_info(tmp_path) is None

@@ -97,6 +97,10 @@ class PeerDialer:
                 self._dialled[each] = None, float("-inf")
         self._changed.set()
 
+    def look_soon(self) -> None:
+        """Checks the connections often for some seconds, as a peer has come or gone."""
+        self._changed.set()
+
     async def maintain(self) -> None:
         """Connects to missing peers. Never returns."""
         backoff, began = Backoff(MIN_PAUSE, MAX_PAUSE), time.monotonic()
@@ -560,7 +564,7 @@ def waiting_reason(state: RoundState, validators: Sequence[str], names: Mapping[
     the validator set, in order. `names` are node names by address."""
     if state.is_idle:
         return None
-    where = f"height {state.height}, round {state.round}"
+    where = f"consensus height {state.height}, round {state.round}"
     if state.step == Step.COMMIT:
         return f"{where}: decided, but the block has not arrived or is not executed yet"
     if state.step <= Step.PROPOSE:

@@ -65,18 +65,19 @@ class CommittedFile:
         """Whether CometBFT has all blocks from the first one on, so that it can send them to geth again."""
         return not self.is_empty and self.last is not None and self.last.base == 1
 
-    def commit(self, height: int, block_hash: str, *, base: int | None = None) -> None:
+    def commit(self, height: int, block_hash: str, *, base: int | None = None, parent: str | None = None) -> None:
         """Records a committed block. Does not sync the disk, as that would take longer than everything else. After a
         power failure, the file may be older than CometBFT's database, and CometBFT then replays a few more blocks.
 
         A replayed block is not recorded: after a restart during the replay, the node would take it for its last one,
-        and answer from that old state. Only a new store, which has a new `base`, can begin at a lower height.
+        and answer from that old state. Only a new store, which has a new `base`, can begin at a lower height. A block
+        whose `parent` is the recorded one is new at any height: damage has raised the recorded height then.
 
         Raises:
             QuorumkitError: the file cannot be written.
         """
         if base is None:
-            if self.last and height < self.last.height:
+            if self.last and height < self.last.height and parent != self.last.hash:
                 return
             base = self.last.base if self.last else 1
         self._write(Committed(height, block_hash, base))

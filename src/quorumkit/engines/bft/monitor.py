@@ -90,6 +90,12 @@ class BftMonitor:
         self._progress.update_record(record)
         self._expulsions.update_record(record)
 
+    def _see_geth_peers(self, count: int) -> None:
+        """Only geth has events for its peers. A member's CometBFT comes and goes at about the same time."""
+        if count != self._peers.counts[GETH]:
+            self._dialing.look_soon()
+        self._peers.see(GETH, count)
+
     def _see_voting_peers(self, ids: Collection[str]) -> None:
         self._publish_voting_peers(ids)
         self._report.on_voting_peers({name for each, name in peer_names_of(self._record).items() if each in ids})
@@ -107,7 +113,7 @@ class BftMonitor:
         may_have_peers.set()
         return [
             follow_heads(ipc, self._heads),
-            follow_peers(ipc, partial(self._peers.see, GETH), self._see_connected),
+            follow_peers(ipc, self._see_geth_peers, self._see_connected),
             self._peering.maintain(ipc, may_have_peers),
             self._dialing.maintain(),
             self._progress.follow(ipc, Geth(ipc).fetched),
@@ -190,12 +196,12 @@ class _Peers:
 
     def __init__(self, report: ClientEvents) -> None:
         self._report = report
-        self._counts = {GETH: 0, COMETBFT: 0}
+        self.counts = {GETH: 0, COMETBFT: 0}
 
     def see(self, layer: str, count: int) -> None:
-        self._counts[layer] = count
-        self._report.publish("layer_peers", dict(self._counts))
-        self._report.on_peers(min(self._counts.values()))
+        self.counts[layer] = count
+        self._report.publish("layer_peers", dict(self.counts))
+        self._report.on_peers(min(self.counts.values()))
 
 
 class _Heads:

@@ -20,6 +20,7 @@ from quorumkit.model.health import (
     NOT_READY,
     PEERS_MISSING,
     PRIVATE,
+    causes_in,
     label_of,
     problems_in,
 )
@@ -162,7 +163,7 @@ class Checker:
                 Violation("peers", f"{name}: its client does not answer", (name,)) for name in sorted(silent)
             ]
             checked.breaches += violations_in(statuses, whole=self._network.controls_all)
-            problems = problems_in(statuses)
+            problems = causes_in(statuses)
             checked.warnings = [f"{label_of(each)}: {problem}" for each, problem in problems if problem.warning]
             checked.breaches += filter(None, [validators_differ(statuses), await self._look_at_clocks(statuses)])
             if checked.ok:
@@ -396,10 +397,13 @@ async def find_fork(finals: Mapping[str, int], hash_at: HashAt) -> Violation | N
 def peers_missing(statuses: Sequence[NodeStatus]) -> list[Violation]:
     """Nodes that are not running with all their peers, unless their problems name the member that is absent."""
     named = {status.name for status, problem in problems_in(statuses) if problem.code in KINDS[PEERS_MISSING].hidden_by}
+    waiting = {status.name for status, problem in problems_in(statuses) if problem.code == NOT_READY}
+    explained = waiting - {status.name for status, problem in causes_in(statuses) if problem.code == NOT_READY}
     return [
         Violation("peers", status.line(), (status.name,), block=status.block)
         for status in statuses
         if not status.complete and status.state != "removed" and not (status.ready and status.name in named)
+        if status.name not in explained
     ]
 
 
@@ -435,7 +439,7 @@ def violations_in(statuses: Sequence[NodeStatus], *, whole: bool = True) -> list
             (status.name,),
             block=status.figures.get("private_block") if problem.code == PRIVATE else None,
         )
-        for status, problem in problems_in(statuses)
+        for status, problem in causes_in(statuses)
         if not problem.warning
         and problem.code != BLOCKED  # `private_blocked` names the contracts, also for earlier releases
         and (not whole if status.state == "removed" else problem.code not in (NOT_READY, PEERS_MISSING))

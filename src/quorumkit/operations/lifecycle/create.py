@@ -46,6 +46,7 @@ from quorumkit.util.files import (
     read_json,
     remove_leftovers,
     staged_directory,
+    sync_file,
     sync_trees,
     write_atomic,
     write_if_changed,
@@ -166,7 +167,8 @@ def generate(
         )
         files = {node.name: render_node(network, node, first_format=first_format) for node in network.nodes}
         _write_genesis(directory, network)
-        write_if_changed(directory.genesis_validators, genesis_validators_json(network.genesis_validators))
+        if write_if_changed(directory.genesis_validators, genesis_validators_json(network.genesis_validators)):
+            sync_file(directory.genesis_validators)  # it cannot be derived again
         for node in network.nodes:
             remove_leftovers(directory.node(node.name))
             for name, content in files[node.name].items():

@@ -12,6 +12,7 @@ from pathlib import Path
 from quorumkit import __version__
 from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.health import NOT_READY, causes_in
 from quorumkit.model.network import node_name
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
@@ -120,9 +121,11 @@ def check_certificates(directory: NetworkDirectory, spec: NetworkSpec, names: Se
                 )
 
 
-async def restart_in_turn(network: OpenNetwork, names: Sequence[str], progress: Progress) -> bool:
+async def restart_in_turn(
+    network: OpenNetwork, names: Sequence[str], progress: Progress, timeout: float | None = None
+) -> bool:
     """Restarts these nodes with their current clients, from the last to the first, each when the others are in sync.
-    Returns whether blocks paused meanwhile.
+    `timeout` is in seconds, for each node. Returns whether blocks paused meanwhile.
 
     Raises:
         NodeError: blocks would stop without a node, or a node did not start again.
@@ -130,7 +133,7 @@ async def restart_in_turn(network: OpenNetwork, names: Sequence[str], progress: 
     """
     builds, stood_still = await network.builds(), False
     for name in reversed(names):
-        rolling = Rolling(network, builds, builds[name], progress, timeout=SYNC_TIMEOUT, word="restarting")
+        rolling = Rolling(network, builds, builds[name], progress, timeout=timeout or SYNC_TIMEOUT, word="restarting")
         await rolling.run([name], begins=lambda name: None, settled=lambda: None)
         stood_still |= rolling.stood_still
     return stood_still
@@ -164,6 +167,8 @@ class Rolling:
         self._progress = progress
         self._timeout = timeout
         self._word = word
+        self._last: NodeStatus | None = None
+        """The last status of the node that was restarted last."""
         self.stood_still = False
         """Whether blocks stop while a validator restarts, as there are too few."""
 
@@ -201,9 +206,11 @@ class Rolling:
             await self._network.platform.restart([name], self._builds[name])
             raise
         except QuorumkitError as error:
+            if self._builds[name] == self._wanted:
+                raise
             failure = error.message
         if self._builds[name] == self._wanted:
-            raise NodeError(f"{name} did not start again: {failure}", hint=f"see `quorumkit logs {name}`")
+            raise self._not_in_sync(name, failure)
         self._progress(f"restoring the previous client: {name} did not start")
         await self._network.platform.restart([name], self._builds[name])
         client = self._wanted.title(self._network.spec.engine.kind)
@@ -214,6 +221,17 @@ class Rolling:
             )
         raise PutBackError(
             f"{name} did not start with {client} ({failure}); its previous client is running again", hint=hint
+        )
+
+    def _not_in_sync(self, name: str, failure: str) -> NodeError:
+        """Returns the error for a restart without another client. It has the cause, if the node knows one."""
+        if not (self._last and self._last.started):
+            return NodeError(f"{name} did not start again: {failure}", hint=f"see `quorumkit logs {name}`")
+        cause = next((each for _, each in causes_in([self._last]) if each.code != NOT_READY), None)
+        what = "reaches no other node" if self._last.expected_peers and not self._last.peers else "is not in sync"
+        return NodeError(
+            f"{name} runs again, but {what} after {self._timeout:g} s: {cause.text if cause else failure}",
+            hint=(cause and cause.remedy) or f"see `quorumkit logs {name}`",
         )
 
     async def _check_runs(self, name: str) -> None:
@@ -258,6 +276,7 @@ class Rolling:
             return last.ready or last.state == "failed"
 
         await self._wait_for(is_decided)
+        self._last = last
         if last is None:
             return "it reported nothing"
         return None if last.ready else last.error or f"{last.state} for {self._timeout:g} s"

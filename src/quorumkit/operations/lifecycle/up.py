@@ -12,6 +12,7 @@ from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_name, node_names
 from quorumkit.model.node_directory import NodeDirectory
+from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
@@ -27,6 +28,7 @@ from quorumkit.operations.waiting import startup_timeout, wait_for_gateway, wait
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.ports import claimed_ports
 from quorumkit.platforms.single_node import SingleNodePlatform
+from quorumkit.util.files import discard_if_damaged
 from quorumkit.util.reporting import Progress, silent
 
 if TYPE_CHECKING:
@@ -55,12 +57,14 @@ def start_network(
     verify: bool = False,
     timeout: float | None = None,
     notify: Callable[[str], None] = lambda note: None,
+    restarts: bool = False,
 ) -> StartResult:
     """Starts a network. Returns when every node is connected to all its peers and blocks advance. Safe for a running
     network. Ctrl-C stops what this call started.
 
     Synchronous, because it may build a client, which Ctrl-C must end at once. For `timeout` see
-    `wait_until_complete`. In a stopped network, a lost observer gets new keys, which `notify` is told.
+    `wait_until_complete`. In a stopped network, a lost observer gets new keys, which `notify` is told. If the caller
+    `restarts` the nodes that need it, a member's node need not be in sync before, as the restart may be its remedy.
 
     Raises:
         CorruptFileError: a validator's directory is lost, or an observer's while the network runs.
@@ -69,22 +73,29 @@ def start_network(
         QuorumkitError: see `generate`, `start_exchange` and `Platform.install`.
     """
     try:
-        return _start(network, progress, verify=verify, timeout=timeout, notify=notify)
+        return _start(network, progress, verify=verify, timeout=timeout, notify=notify, restarts=restarts)
     except NodeError:
         # A new node learns from its peers which CometBFT the network runs, and fails if that is not built yet.
         if missing_versions(network.spec, network.directory, network.binary) != [FIRST_COMETBFT]:
             raise
     if isinstance(network.directory, NodeDirectory):  # its start installs nothing while the node program runs
         network.platform.install(progress)
-    return _start(network, progress, verify=verify, timeout=timeout, notify=notify)
+    return _start(network, progress, verify=verify, timeout=timeout, notify=notify, restarts=restarts)
 
 
 def _start(
-    network: OpenNetwork, progress: Progress, *, verify: bool, timeout: float | None, notify: Callable[[str], None]
+    network: OpenNetwork,
+    progress: Progress,
+    *,
+    verify: bool,
+    timeout: float | None,
+    notify: Callable[[str], None],
+    restarts: bool,
 ) -> StartResult:
     directory, spec = network.directory, network.spec
     if isinstance(directory, NodeDirectory):
         return _start_single_node(network, progress, timeout, verify=verify)
+    _discard_damaged_files(directory, spec)
     had_blocks = _has_blocks(directory, spec)
     before = recorded_urls(directory) if directory.exists() else {}
     if directory.exists():
@@ -115,6 +126,10 @@ def _start(
                 started = await start_exchange(network, progress, timeout or startup_timeout(spec.nodes.total))
             if is_new:
                 check_programs(network)  # records their digests
+            if restarts and not started and not network.controls_all:
+                statuses = await network.status()
+                if restart := needed_restart(directory, spec, statuses):
+                    return statuses, restart, None
             return await _complete(network, progress, timeout, verify=verify, had_blocks=had_blocks)
         except asyncio.CancelledError:  # Ctrl-C
             if started:
@@ -131,6 +146,15 @@ def _start(
     changed += outdated_nodes(directory, spec, statuses) or _outdated_images(network)
     changed += undenied_pods(directory, spec, statuses)
     return StartResult(statuses, verification, changed, changed_urls(before, statuses, spec), restart)
+
+
+def _discard_damaged_files(directory: NetworkDirectory, spec: NetworkSpec) -> None:
+    """Deletes the damaged files that this start writes again, as a start at boot has no operator. A member's genesis
+    stays, as it also shows that the member has founded its network."""
+    if directory.exists():
+        records = [directory.node(name) / RECORD_NAME for name in node_names(spec)]
+        for path in [*records, *([directory.genesis] if spec.identities == "generated" else [])]:
+            discard_if_damaged(path)
 
 
 def _start_single_node(network: OpenNetwork, progress: Progress, timeout: float | None, *, verify: bool) -> StartResult:

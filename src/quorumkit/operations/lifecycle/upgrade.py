@@ -182,13 +182,19 @@ class _Plan:
         _check_not_older(spec, self.builds)
         return replace(self, fields=fields, network=open_nodes(self.directory, spec))
 
+    def _moves_from(self, build: ClientBuild, name: str) -> bool:
+        """Whether a node runs a file that the spec no longer names. Its user may delete that file, or has done so."""
+        before, after = self.before.engine.binary, self.spec.engine.binary
+        is_gone = build.binary and not self.directory.node(name).joinpath(Path(build.binary).expanduser()).exists()
+        return self.spec.runtime == "process" and bool(build.binary) and (before != after or bool(is_gone))
+
     def outcome(self, wanted: ClientBuild | None) -> UpgradeResult:
         """Returns the nodes to upgrade. `wanted` is None if the client is not installed yet."""
         kind = self.spec.engine.kind
         others = {
             name: build.title(kind)
             for name, build in reversed([*self.builds.items()])  # observers come last
-            if self.runs and (wanted is None or not build.is_same(wanted))
+            if self.runs and (wanted is None or not build.is_same(wanted) or self._moves_from(build, name))
         }
         client = (wanted or client_of(self.spec)).title(kind)
         return UpgradeResult(self.spec.name, client, others, resumed=self.resumed, running=self.runs)

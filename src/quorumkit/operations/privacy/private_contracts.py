@@ -83,6 +83,8 @@ class Group:
     path: str
     parties: tuple[Party, ...]
     contracts: tuple[str, ...]
+    final: bool = False
+    """Whether these nodes know that no party can change its results any more."""
 
 
 @dataclass(frozen=True)
@@ -187,7 +189,12 @@ class Overview:
             for chain_id, contracts in members.items()
         )
         others = (group for group in self.all_groups if group.chain_id not in members)
-        return sorted([*groups, *others], key=lambda group: listed(group.parties))
+        marked = (replace(group, final=self._is_final(group)) for group in (*groups, *others))
+        return sorted(marked, key=lambda group: listed(group.parties))
+
+    def _is_final(self, group: Group) -> bool:
+        is_named = any({*each.parties} == {*group.parties} for each in self.not_final)
+        return not is_named and all(self.contracts[address].final for address in group.contracts)
 
     @property
     def pending(self) -> list[Proposal]:

@@ -304,7 +304,7 @@ async def test_cause_of_a_slow_height_is_reported(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     comet.where = "8/2/4"
-    why = "height 8, round 2: 2 of 4 validators have given their first vote, not node4, validator DD"
+    why = "consensus height 8, round 2: 2 of 4 validators have given their first vote, not node4, validator DD"
 
     async with following_progress(tmp_path, comet, record(period=1)) as (reported, following):
         await until(lambda: reported.figures.get("waits_for"))

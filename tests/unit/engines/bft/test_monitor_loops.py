@@ -105,6 +105,13 @@ async def test_figures_of_the_pool_the_peers_and_the_blocks(node, monkeypatch):
     assert (monitor.publish_private_state.called, monitor.keep_gas_price_zero.called) == (False, False)
 
 
+async def test_returning_peer_of_geth_makes_the_node_look_at_those_of_cometbft(node):
+    async with node.running():
+        for count in (2, 2, 3):
+            monitor.follow_peers.call_args.args[1](count)
+    assert monitor.PeerDialer.return_value.look_soon.call_count == 2
+
+
 async def test_new_connection_to_geth_does_not_report_the_private_state_as_opening_again(node):
     node.record.tm = Mock()
     for _ in range(2):

@@ -61,18 +61,22 @@ def test_malformed_state_is_an_error(wrong: object) -> None:
     [
         (state("8/0/1"), None),
         (state("8/0/2"), None),
-        (state("8/1/2"), "height 8, round 1: node2 has to propose a block"),
-        (state("8/0/3"), "height 8, round 0: node2 has to propose a block"),
+        (state("8/1/2"), "consensus height 8, round 1: node2 has to propose a block"),
+        (state("8/0/3"), "consensus height 8, round 0: node2 has to propose a block"),
         (
             state("8/2/4", 2),
-            "height 8, round 2: 2 of 4 validators have given their first vote, not node3, validator DDDDDDDDDDDD",
+            "consensus height 8, round 2: 2 of 4 validators have given their first vote, "
+            "not node3, validator DDDDDDDDDDDD",
         ),
         (
             state("8/2/6", 4, 3),
-            "height 8, round 2: 3 of 4 validators have given their second vote, not validator DDDDDDDDDDDD",
+            "consensus height 8, round 2: 3 of 4 validators have given their second vote, not validator DDDDDDDDDDDD",
         ),
-        (state("8/2/5", 4), "height 8, round 2: the validators do not agree on a block"),
-        (state("8/2/8", 4, 4), "height 8, round 2: decided, but the block has not arrived or is not executed yet"),
+        (state("8/2/5", 4), "consensus height 8, round 2: the validators do not agree on a block"),
+        (
+            state("8/2/8", 4, 4),
+            "consensus height 8, round 2: decided, but the block has not arrived or is not executed yet",
+        ),
     ],
 )
 def test_slow_height_is_explained(present: RoundState, text: str | None) -> None:

@@ -34,6 +34,7 @@ from quorumkit.operations.governance import cometbft_switch
 from quorumkit.operations.governance.rules import set_rule
 from quorumkit.operations.lifecycle.cometbft_choice import versions_after
 from quorumkit.util.reporting import silent
+from support.problems import assert_ends
 from support.rules_network import RulesNetwork
 from support.waiting import until
 
@@ -104,7 +105,7 @@ class Watches:
             raise error
 
         monkeypatch.setattr(peer_versions, "ask_by_http", ask)
-        self.forged = set()
+        self.forged, self.found = set(), {}
         monkeypatch.setattr(peer_versions.KEYS, "is_proven", lambda key, message, proof: proof == "valid")
         monkeypatch.setattr(switch, "SETTLING", 0)
         for name in ("node1", "node2", "node3"):
@@ -113,7 +114,11 @@ class Watches:
     def install(self, name, versions=READY):
         (self.path / name / "data").mkdir(parents=True, exist_ok=True)
         write_versions(self.path / name, versions)
-        report = Mock(on_problems=lambda _, found: self.problems.update({name: {p.code: str(p) for p in found}}))
+
+        def note(_, found):
+            self.found[name], self.problems[name] = found, {p.code: str(p) for p in found}
+
+        report = Mock(on_problems=note)
         self.watches[name] = VersionWatch(self.path / name, lambda: self.chain.records[name], report)
 
     async def vote(self, name, version, value):
@@ -138,14 +143,25 @@ def nodes(monkeypatch, tmp_path):
 async def test_nodes_vote_only_once_every_member_answers_that_it_is_ready(nodes):
     assert await nodes.run() == {V0}
     assert "once node4 can run it" in nodes.problems["node1"]["switch_waits"]
+    during = nodes.found["node1"]
     nodes.install("node4")
     nodes.chain.stopped.add("node4")
     assert (await nodes.run(), nodes.chain.sent) == ({V0}, [])
+    assert "once node4 is back" in nodes.problems["node1"]["switch_waits"]
     nodes.chain.stopped, nodes.forged = set(), {"node4"}
     assert await nodes.run() == {V0}
     nodes.forged.clear()
     assert await nodes.run() == {V1}
     assert nodes.problems["node1"] == {}
+    assert_ends("switch_waits", during, nodes.found["node1"])
+
+
+async def test_vote_to_switch_is_offered_only_if_enough_validators_have_the_version(nodes):
+    await nodes.run()
+    assert f"--cometbft {V1}`, which cannot be undone" in nodes.problems["node1"]["switch_waits"]
+    nodes.install("node3", replace(READY, installed=(V0,)))
+    await nodes.run()
+    assert nodes.problems["node1"]["switch_waits"].endswith("once node3, node4 can run it")
 
 
 async def test_node_does_not_overrule_its_operator_and_says_why_it_cannot_vote(nodes):
@@ -176,6 +192,12 @@ async def test_voted_time_ends_the_waiting_and_those_left_behind_are_named(nodes
     assert await nodes.run() == {V0, V1}
     assert f"upgrade --cometbft {V1}" in nodes.problems["node3"]["wrong_version"]
     assert "node4 lacks CometBFT" in nodes.problems["node1"]["member_outdated"]
+    during = dict(nodes.found)
+    for name in ("node3", "node4"):
+        nodes.install(name, SWITCHED)
+    await nodes.run()
+    assert_ends("wrong_version", during["node3"], nodes.found["node3"])
+    assert_ends("member_outdated", during["node1"], nodes.found["node1"])
 
 
 @pytest.mark.parametrize(
@@ -194,7 +216,9 @@ async def test_rejection_is_an_error_while_the_height_stays(line, tmp_path, monk
     (tmp_path / "cometbft/data").mkdir(parents=True)
     note_rejection(tmp_path, line)
     assert [await warnings(109, 0), await warnings(109, 1000)] == [[True], [False]]
+    during = await rejection_problems(tmp_path)
     assert [await warnings(110, 30), await warnings(110, 1000)] == [[True], []]
+    assert_ends("blocks_rejected", during, await rejection_problems(tmp_path))
 
 
 async def test_node_keeps_its_choice_and_restarts_for_the_switch(nodes, tmp_path, monkeypatch):

@@ -367,7 +367,7 @@ def test_corrupted_record_is_reported_with_a_working_hint(content: str, generate
     record.write_text(content)
     with pytest.raises(CorruptFileError, match=r"node2/node\.json") as caught:
         make(generated)
-    assert "remove it" in (caught.value.hint or "")
+    assert "the next `quorumkit up` recreates it" in (caught.value.hint or "")
     record.unlink()
     make(generated)
     assert contents(generated) == before

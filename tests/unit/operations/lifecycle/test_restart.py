@@ -14,6 +14,7 @@ from quorumkit import __version__
 from quorumkit.errors import NodeError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.problems import Problem
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_edits import edits_of, note_edits
 from quorumkit.model.spec_file import changed_spec
@@ -135,3 +136,14 @@ async def test_nodes_restart_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> N
     with pytest.raises(NodeError, match="node3 did not start again"):
         await restart_in_turn(platform.open(), ["node1", "node3"], silent)
     assert [call for call in platform.calls if "node_validators" not in call][3:] == restarts[:1], "the others go on"
+
+
+@pytest.mark.virtual_time
+async def test_restart_ends_at_its_timeout_and_names_the_cause() -> None:
+    platform = FakePlatform(planned(SPEC), running=True)
+    platform.becomes["node3"] = "syncing"
+    platform.problems["node3"] = [Problem("link_down", "bank refuses its certificate", "add the issuers", "bank")]
+    began = time.monotonic()
+    with pytest.raises(NodeError, match=r"node3 runs again, .* after 20 s: bank refuses its certificate") as failed:
+        await restart_in_turn(platform.open(), ["node3"], silent, 20)
+    assert (failed.value.hint, round(time.monotonic() - began)) == ("add the issuers", 20)

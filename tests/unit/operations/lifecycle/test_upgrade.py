@@ -392,3 +392,9 @@ def test_unreadable_upgrade_record_is_reported(bank: tuple[NetworkDirectory, Upg
     (directory.state / "upgrade.json").write_text("[]")
     with pytest.raises(CorruptFileError, match="not a note of an upgrade"):
         upgraded(directory)
+
+
+def test_nodes_leave_a_deleted_file_even_for_the_same_build(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
+    directory, platform = bank
+    platform.run_by["node2"] = replace(platform.run_by["node2"], binary="/deleted/geth")
+    assert [*upgraded(directory, RequestedClient(version=OLD)).nodes] == ["node2"]

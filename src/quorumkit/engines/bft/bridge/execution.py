@@ -307,7 +307,7 @@ class Execution:
             ExecutionError: geth does not switch to the block.
         """
         # Write the file before geth commits: if geth is behind the file, it catches up; it must never be ahead.
-        self._remembered.commit(height, payload.hash)
+        self._remembered.commit(height, payload.hash, parent=payload.parent_hash)
         head = Head(payload.number, payload.hash, payload.timestamp, payload.height)
         for _ in range(_MAX_ATTEMPTS):
             try:

@@ -152,7 +152,16 @@ class VersionWatch:
         record = self._record()
         answers = {**self._answers, record.name: own}
         members = {record.name, *(self._peers.known if self._peers else ())}
-        return sorted(record.aliases.get(n, n) for n in members if n not in answers or not answers[n].has(version))
+        return sorted(name for name in members if name not in answers or not answers[name].has(version))
+
+    def _conditions(self, missing: Collection[str], answering: Collection[str]) -> str:
+        """Says what the members that the switch waits for must do."""
+        aliases = self._record().aliases
+        lacking = sorted(aliases.get(name, name) for name in missing if name in answering)
+        away = sorted(aliases.get(name, name) for name in missing if name not in answering)
+        conditions = [f"{listed(lacking)} can run it"] if lacking else []
+        conditions += [f"{listed(away)} {'are' if away[1:] else 'is'} back"] if away else []
+        return " and ".join(conditions)
 
     def _problems(self, own: Versions) -> Iterator[Problem]:
         if not own.fitting:
@@ -163,7 +172,8 @@ class VersionWatch:
             if not peer.has(own.agreed):
                 member = self._record().aliases.get(name, name)
                 text = f"{member} lacks CometBFT {own.agreed}, so it cannot follow the network's blocks"
-                remedy = _install(own.agreed) if peer.quorumkit else "install the present release of Quorumkit"
+                upgrade = f"run `upgrade --cometbft {own.agreed}`, or use an image that was built with that option"
+                remedy = upgrade if peer.quorumkit else "install the present release of Quorumkit"
                 yield Problem("member_outdated", text, f"its operator must {remedy}", member)
         if (version := own.next_switch) and self._peers:
             yield self._open_switch(own, version)
@@ -171,9 +181,14 @@ class VersionWatch:
     def _open_switch(self, own: Versions, version: str) -> Problem:
         at = self._reading.rules.switches.get(version) if self._reading else None
         text, vote = f"the network switches to CometBFT {version}", f"`quorumkit rules set --cometbft {version}`"
+        vote += ", which cannot be undone"
         if missing := self._waited_for(own, version):
-            text += f" once {listed(missing)} can run it{f', or at {format_time(at)}' if at else ''}"
-            remedy = f"to switch without them, run {vote}" if own.has(version) else _install(version)
+            answers = {**self._answers, self._record().name: own}
+            text += f" once {self._conditions(missing, answers)}{f', or at {format_time(at)}' if at else ''}"
+            ready = [name for name in self._validators() if name in answers and answers[name].has(version)]
+            can_pass = self._reading is not None and 3 * len(ready) > 2 * len(self._reading.seats)
+            remedy = f"to switch without them, run {vote}" if can_pass else ""
+            remedy = remedy if own.has(version) else _install(version)
         elif self._failure:
             text, remedy = f"{text} by vote, and this node could not vote ({self._failure})", f"run {vote}"
         else:

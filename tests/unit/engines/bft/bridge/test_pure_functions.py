@@ -44,6 +44,15 @@ def test_commit_record_is_written_atomically(tmp_path: Path) -> None:
     assert repeated.last == Committed(8, "0x" + "34" * 32, base=5)
 
 
+def test_next_block_corrects_a_height_that_damage_has_raised(tmp_path: Path) -> None:
+    path, hashes = tmp_path / "committed.json", ["0x" + f"{height:02}" * 32 for height in range(9)]
+    CommittedFile(path).commit(900_007, hashes[7])
+    CommittedFile(path).commit(7, hashes[7], parent=hashes[6])
+    assert CommittedFile(path).last.height == 900_007, "a replay proves nothing"
+    CommittedFile(path).commit(8, hashes[8], parent=hashes[7])
+    assert CommittedFile(path).last.height == 8
+
+
 def test_replayed_blocks_do_not_lower_the_commit_record(tmp_path: Path) -> None:
     path = tmp_path / "committed.json"
     CommittedFile(path).commit(21, "0x" + "21" * 32)
