@@ -16,7 +16,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.compose.member import check_link_in_container
 from quorumkit.platforms.member_ports import address_for, bind_address, member_ports
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.platforms.ports import can_listen, first_free_port
+from quorumkit.platforms.ports import can_listen, first_free_port, why_not_free
 
 _USUAL_PORT = 8443
 _ALL_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104
@@ -51,7 +51,8 @@ def check_link(spec: NetworkSpec, link: LinkSpec, *, has_port: bool = False) -> 
     if spec.runtime == "compose":
         check_link_in_container(link)
     if link.listens_on and not has_port and not can_listen(bind_address(spec), link.listens_on):
-        raise PortError(f"the link's port {link.listens_on} is in use, or only for root", hint=LISTEN_HINT)
+        what, _ = why_not_free(bind_address(spec), link.listens_on)
+        raise PortError(f"the link's port {link.listens_on} {what}", hint=LISTEN_HINT)
 
 
 def check_founder(spec: NetworkSpec) -> None:

@@ -85,7 +85,7 @@ async def test_restart_needs_a_port_that_is_free_or_the_nodes_own_and_cuts_off_n
 
     await check([taken_port])
     for answer in [30303], refusal("an earlier release", METHOD_NOT_FOUND):
-        with pytest.raises(PortError, match=f"port {taken_port} is in use"):
+        with pytest.raises(PortError, match=f"port {taken_port} is taken"):
             await check(answer)
     with pytest.raises(NodeError, match="not restarted: a link would cut off bank"):
         await check(refusal("a link would cut off bank"))
