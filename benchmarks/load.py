@@ -13,6 +13,11 @@ Cases:
     overload  twice the rate of the burst before it, for --seconds (bft only)
     private   --private-count private calls at once, from before a node has the payload
     alone     the burst on one validator (bft only)
+    batch     a light load, while 500 accounts send --count transfers at once through one node
+    absent    a light load for --steady-seconds, while one validator is stopped
+
+The light load is ten transfers a second from 20 accounts. Its time is also given as a multiple of its undisturbed time
+on the same network.
 """
 
 from __future__ import annotations
@@ -27,20 +32,34 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from measuring import ENGINES, Table, engines_here, options, processor_seconds, rounds_of, running_network, spread
+from measuring import (
+    ENGINES,
+    Table,
+    engines_here,
+    options,
+    processor_seconds,
+    quorumkit,
+    rounds_of,
+    running_network,
+    spread,
+)
+from quorumkit.engines.bft.cometbft import CometRpc
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.errors import QuorumkitError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.loadtest.report import Latency
-from quorumkit.loadtest.run import LoadTestResult, apply_load
+from quorumkit.loadtest.run import WHAT, LoadTestResult, apply_load
 from quorumkit.loadtest.send import Load
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.reporting import silent
+from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tasks import background_tasks
 
-CASES = ("burst", "storage", "steady", "overload", "private", "alone")
+CASES = ("burst", "storage", "steady", "overload", "private", "alone", "batch", "absent")
 
 _STEADY_RATE = 300.0
+_LIGHT = Load(rate=10.0, seconds=600.0, accounts=20, to=("node2",), timeout=60.0)
+_BATCH_ACCOUNTS = 500
 _PUBLIC_SPEC = "genesis: {gas_limit: 1000000000}"
 PRIVATE_SPECS = {"bft": "transaction_manager: {}", "goquorum": ""}
 """Spec for private calls, by engine. It keeps the default gas limit: with a higher limit, GoQuorum makes only empty
@@ -62,9 +81,39 @@ class Run:
     """Number of transactions that a node accepted, and that are in no block."""
     processor_time: float
     """Processor time of a node for each transaction, in microseconds."""
+    failed_rounds: int = 0
+    """Rounds without a block; only counted for a batch on bft."""
 
 
-async def run_load(directory: NetworkDirectory, load: Load) -> Run:
+class Start:
+    """Notes when a load of transfers has prepared its accounts and begins to send."""
+
+    def __init__(self) -> None:
+        self.time = 0.0
+        self.has_come = asyncio.Event()
+
+    def see(self, text: str, *_: int | None) -> None:
+        """Takes the load's progress."""
+        if text.startswith(f"sending {WHAT['transfer']}") and not self.has_come.is_set():
+            self.time = time.monotonic()
+            self.has_come.set()
+
+
+def failed_rounds(directory: NetworkDirectory) -> int:
+    """Returns the number of rounds without a block in a bft chain; 0 for other engines. Reads each height's round, as
+    a node's own count misses short rounds."""
+    socket = directory.node("node1") / RPC_SOCKET
+
+    async def count() -> int:
+        comet = CometRpc(socket)
+        status = await comet.status()
+        commits = [await comet.call("commit", height=str(each)) for each in range(status.oldest, status.height + 1)]
+        return sum(int(each["signed_header"]["commit"]["round"]) for each in commits)
+
+    return asyncio.run(count()) if socket.exists() else 0
+
+
+async def run_load(directory: NetworkDirectory, load: Load, progress: Progress = silent) -> Run:
     """Sends a load, and follows the first node's blocks meanwhile."""
     network = OpenNetwork(directory, directory.read_spec())
     first = network.plan.nodes[0]
@@ -78,7 +127,7 @@ async def run_load(directory: NetworkDirectory, load: Load) -> Run:
 
     used = processor_seconds(directory)
     async with background_tasks(follow()):
-        result = await apply_load(network, load, silent)
+        result = await apply_load(network, load, progress)
     used = processor_seconds(directory) - used
     report = result.report
     latency = report.finality or report.inclusion
@@ -105,12 +154,58 @@ async def _block_numbers(rpc: Rpc, result: LoadTestResult) -> range:
     return range(int(first["blockNumber"], 16), int(last["blockNumber"], 16) + 1)
 
 
+async def run_beside_light_loads(directory: NetworkDirectory, batch: Load) -> dict[str, Run]:
+    """Sends a batch of transfers through node1, and a light load through each of node1 and node2. Returns the batch's
+    result, and the same with the latency of each light load's transactions that were due during the batch."""
+    network, stop = OpenNetwork(directory, directory.read_spec()), asyncio.Event()
+    nodes = {"other node": "node2", "same node": "node1"}
+    starts = {name: Start() for name in (*nodes, "batch")}
+    lights = asyncio.gather(
+        *(apply_load(network, replace(_LIGHT, to=(node,)), starts[name].see, stop) for name, node in nodes.items())
+    )
+    try:
+        ready = asyncio.gather(*(starts[name].has_come.wait() for name in nodes))
+        await asyncio.wait([ready, lights], return_when=asyncio.FIRST_COMPLETED)
+        if lights.done():  # with an error
+            await lights
+        runs = {"batch": await run_load(directory, batch, starts["batch"].see)}
+    finally:
+        ended = time.monotonic()
+        stop.set()
+        results = await lights
+    for name, result in zip(nodes, results, strict=True):
+        first, last = starts["batch"].time - starts[name].time, ended - starts[name].time
+        during = [one for one in result.transactions if first <= one.due <= last]
+        # A transaction that is in no block has waited at least until the batch ended.
+        latency = Latency.of((one.final or one.included or last) - one.due for one in during)
+        if latency is None:
+            raise QuorumkitError("no transaction of the light load was due during the batch")
+        runs[name] = replace(runs["batch"], latency=latency)
+    return runs
+
+
+def run_disturbances(engine: str, arguments: argparse.Namespace) -> Iterator[tuple[str, Run]]:
+    """Yields the results of the light load: undisturbed, and in the cases `batch` and `absent`."""
+    light = replace(_LIGHT, seconds=arguments.steady_seconds)
+    with running_network(engine, _PUBLIC_SPEC) as directory:
+        yield "light", asyncio.run(run_load(directory, light))
+        if "batch" in arguments.cases:
+            batch = Load(rate=None, burst=arguments.count, accounts=_BATCH_ACCOUNTS, to=("node1",), timeout=60.0)
+            before = failed_rounds(directory)
+            runs = asyncio.run(run_beside_light_loads(directory, batch))
+            runs["batch"] = replace(runs["batch"], failed_rounds=failed_rounds(directory) - before)
+            yield from runs.items()
+        if "absent" in arguments.cases:
+            quorumkit("node", "stop", "node4", "-d", directory.path)
+            yield "absent", asyncio.run(run_load(directory, light))
+
+
 def run_round(engine: str, arguments: argparse.Namespace) -> Iterator[tuple[str, Run]]:
     """Yields the result of each chosen case that the engine supports."""
     cases = {case for case in arguments.cases if engine == "bft" or case not in {"overload", "alone"}}
     burst = Load(rate=None, burst=arguments.count, timeout=60.0)
     steady = replace(burst, rate=_STEADY_RATE, seconds=arguments.steady_seconds)
-    if cases - {"private", "alone"}:
+    if cases & {"burst", "storage", "steady", "overload"}:
         with running_network(engine, _PUBLIC_SPEC) as directory:
             if "steady" in cases:
                 yield "steady", asyncio.run(run_load(directory, steady))
@@ -129,6 +224,8 @@ def run_round(engine: str, arguments: argparse.Namespace) -> Iterator[tuple[str,
     if "alone" in cases:
         with running_network(engine, _PUBLIC_SPEC, validators=1) as directory:
             yield "alone", asyncio.run(run_load(directory, burst))
+    if cases & {"batch", "absent"}:
+        yield from run_disturbances(engine, arguments)
 
 
 def print_table(runs: dict[tuple[str, str], list[Run]], arguments: argparse.Namespace) -> None:
@@ -143,12 +240,25 @@ def print_table(runs: dict[tuple[str, str], list[Run]], arguments: argparse.Name
             cells = [spread(values[engine], unit) if values[engine] else "" for engine in engines]
             table.row(title, *cells, *(_ratio(values[first], values[other]) if ratio else "" for other in others))
 
+    def light_rows(title: str, case: str) -> None:
+        row(title, case, lambda run: run.latency.p95, " s")
+        times = {key: [run.latency.p95 for run in runs[key]] for key in itertools.product(engines, (case, "light"))}
+        if any(cells := [_ratio(times[engine, case], times[engine, "light"]) for engine in engines]):
+            table.row("… times the undisturbed time", *cells, *[""] * len(others))
+
     row(f"burst of {arguments.count:,} transfers: a second", "burst", lambda run: run.rate, ratio=True)
     row("… longest time without a block", "burst", lambda run: run.longest_pause, " s")
     row("… empty blocks", "burst", lambda run: run.blocks.count(0))
     row("… processor time of a node for a transfer", "burst", lambda run: run.processor_time, " µs")
     row(f"burst of {arguments.count:,} contract calls: a second", "storage", lambda run: run.rate, ratio=True)
     row(f"burst of {arguments.private_count:,} private calls: a second", "private", lambda run: run.rate, ratio=True)
+    row("… longest time without a block", "private", lambda run: run.longest_pause, " s")
+    row(
+        "… half are final after this part of the time",
+        "private",
+        lambda run: 100 * run.latency.p50 / run.latency.max,
+        " %",
+    )
     steady = f"{_STEADY_RATE:g} transfers a second for {arguments.steady_seconds:g} s"
     row(f"{steady}: 50 % final", "steady", lambda run: run.latency.p50, " s")
     row("… 95 % final", "steady", lambda run: run.latency.p95, " s")
@@ -162,6 +272,15 @@ def print_table(runs: dict[tuple[str, str], list[Run]], arguments: argparse.Name
     row("… empty blocks", "overload", lambda run: run.blocks.count(0))
     row("… accepted, and in no block", "overload", lambda run: run.lost)
     row(f"one validator, burst of {arguments.count:,} transfers: a second", "alone", lambda run: run.rate)
+    row("light load: 95 % final", "light", lambda run: run.latency.p95, " s")
+    light_rows(f"… while another member sends {arguments.count:,} transfers", "other node")
+    light_rows("… while other accounts of the same node send them", "same node")
+    light_rows("… while one validator is stopped", "absent")
+    row("that batch: a second", "batch", lambda run: run.rate, ratio=True)
+    row("… longest time without a block", "batch", lambda run: run.longest_pause, " s")
+    if batches := runs["bft", "batch"]:
+        cells = [spread([run.failed_rounds for run in batches]) if engine == "bft" else "" for engine in engines]
+        table.row("… failed rounds", *cells, *[""] * len(others))
 
 
 def _ratio(ours: Sequence[float], other: Sequence[float]) -> str:
@@ -185,7 +304,7 @@ def main() -> None:
     parser.add_argument("--count", type=int, default=10_000, help="transactions of a burst (default: 10000)")
     parser.add_argument("--private-count", type=int, default=3000, help="private calls of a burst (default: 3000)")
     parser.add_argument("--seconds", type=float, default=60.0, help="duration of the overload (default: 60)")
-    parser.add_argument("--steady-seconds", type=float, default=15.0, help="duration of `steady` (default: 15)")
+    parser.add_argument("--steady-seconds", type=float, default=15.0, help="duration of even loads (default: 15)")
     parser.add_argument("--cases", type=_some_of(CASES), default=CASES, help="separated by commas (default: all)")
     parser.add_argument(
         "--engines", type=_some_of([*ENGINES]), default=engines_here(), help="separated by commas (default: all)"
@@ -201,7 +320,8 @@ def main() -> None:
         try:
             for case, run in run_round(engine, arguments):
                 runs[engine, case].append(run)
-                summary = f"{run.rate:.0f} a second, {run.lost} lost, blocks of {list(run.blocks)}"
+                summary = f"{run.rate:.0f} a second, 95 % after {run.latency.p95:.1f} s, {run.lost} lost"
+                summary += f", blocks of {list(run.blocks)}"
                 print(f"round {number}, {engine}, {case}: {summary}", file=sys.stderr)
         except QuorumkitError as error:
             failures.append(f"round {number}, {engine}: {error.message}")

@@ -7,8 +7,8 @@ Each round starts a network of each size for each engine in turn. For each round
 delayed by half of it (`distance.py`). The network then gets five transfers for each period, and then as many private
 calls. GoQuorum takes part if QUORUMKIT_GOQUORUM names its binary.
 
-A node's figures are the network's, divided by the number of nodes, during the transfers. Failed rounds are those that
-the first node saw during both loads; only bft reports them. A time of `inf` means that transactions were in no block
+A node's figures are the network's, divided by the number of nodes, during the transfers. Failed rounds are those
+of both loads; only bft reports them. A time of `inf` means that transactions were in no block
 after 30 s. Where the machine is busy nearly all the time, the times show its limit, so repeat with a longer --period.
 """
 
@@ -17,7 +17,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import itertools
-import json
 import math
 import sys
 import time
@@ -29,10 +28,9 @@ import psutil
 
 from distance import Distance, enter_namespace
 from linked import compare_links
-from load import PRIVATE_SPECS, run_load
+from load import PRIVATE_SPECS, failed_rounds, run_load
 from measuring import (
     ENGINES,
-    QUORUMKIT,
     Table,
     engines_here,
     options,
@@ -40,7 +38,6 @@ from measuring import (
     processor_seconds,
     ratios,
     rounds_of,
-    run,
     running_network,
     spread,
 )
@@ -69,12 +66,6 @@ class Figures:
     """A node's PSS, in megabytes."""
     busy: float
     """Percent of the machine's processors that were in use."""
-
-
-def failed_rounds(directory: NetworkDirectory) -> int:
-    """Returns the number of rounds without a block that the first node has seen since its start."""
-    first = json.loads(run(*QUORUMKIT, "status", directory.path, "--json"))["nodes"][0]
-    return sum(first["figures"].get("missed_turns_total", {}).values())
 
 
 def final_within(directory: NetworkDirectory, load: Load) -> float:
