@@ -118,7 +118,61 @@ func (o *Outbox) byAccount(age time.Duration) map[common.Address][]*entry {
 // A suspect is a transaction that geth's nonces do not show in its pool.
 type suspect struct {
 	*entry
+	verdict
+}
+
+// accountState is what a review has found out about an account.
+type accountState struct {
+	// The next nonce in the chain, in geth's pool, and with the transactions that the outbox will return to geth.
+	used, pooled, gap uint64
+	hasExpired        bool // geth has evicted the transactions that wait for an earlier nonce
+	wasCleared        bool // geth's pool is empty
+}
+
+// A verdict says where a transaction is, and what the review does about it.
+type verdict struct {
+	dropReason                         string
 	isNonceUsed, isWaiting, hasExpired bool
+	isInPool, isFirst                  bool // isFirst: it is its account's next transaction
+	isSuspect                          bool // it is looked for in geth
+	mustExamine                        bool // it is run, to find out why no block takes it
+}
+
+// judge decides on a transaction, and changes nothing.
+func judge(e *entry, account accountState, missingRole error, now time.Time) verdict {
+	unchecked := now.Sub(e.checkedAt)
+	switch {
+	case e.Nonce < account.used:
+		return verdict{isNonceUsed: true, isSuspect: e.Accepted != 0} // a copy needs no reason
+	case missingRole != nil:
+		return verdict{dropReason: missingRole.Error()}
+	case e.Nonce >= account.pooled:
+		v := verdict{isWaiting: e.Nonce > account.gap, hasExpired: account.hasExpired && e.WaitingSince != 0}
+		v.isSuspect = account.wasCleared || unchecked > slowPause || unchecked > offerPause && !v.isWaiting
+		return v
+	}
+	v := verdict{isInPool: true, isFirst: e.Nonce == account.used}
+	v.mustExamine = v.isFirst && !e.firstAt.IsZero() && now.Sub(e.firstAt) > examineAfter && unchecked > slowPause
+	return v
+}
+
+// apply changes an entry as a verdict says. The caller holds o.mu.
+func (o *Outbox) apply(e *entry, v verdict) {
+	switch {
+	case v.dropReason != "":
+		o.drop(e, v.dropReason)
+	case v.isInPool:
+		if o.setPooled(e); v.isFirst && e.firstAt.IsZero() {
+			e.firstAt = time.Now()
+		}
+		if v.mustExamine {
+			e.checkedAt = time.Now()
+		}
+	case !v.isNonceUsed:
+		o.setUnpooled(e, v.isWaiting)
+	case !v.isSuspect:
+		o.remove(e)
+	}
 }
 
 // reviewAccounts compares the transactions of an age with their accounts' nonces and roles; the age 0 is for a cleared pool. It
@@ -135,40 +189,31 @@ func (o *Outbox) reviewAccounts(ctx context.Context, age time.Duration) (hasDrop
 	var suspects []suspect
 	inPool, examined := 0, 0
 	for i, account := range accounts {
-		used, pooled := uint64(used[i]), uint64(max(pooled[i], used[i]))
-		gap, hasExpired := o.skipKept(account, pooled), false
-		inPool += int(pooled - used)
+		state := accountState{used: uint64(used[i]), pooled: uint64(max(pooled[i], used[i])), wasCleared: age == 0}
+		state.gap = o.skipKept(account, state.pooled)
+		inPool += int(state.pooled - state.used)
 		for _, e := range byAccount[account] {
-			reason := ""
-			if e.Nonce < used {
-				if e.Accepted == 0 { // a copy needs no reason
-					o.update(e.Hash, o.remove)
-				} else if o.Has(e.Hash) {
-					suspects = append(suspects, suspect{entry: e, isNonceUsed: true})
+			var missingRole error
+			if e.Nonce >= state.used {
+				if missing := o.Roles.Missing(ctx, account, e.call); missing != nil { // revoked, or from a peer that does not filter
+					missingRole = missing
 				}
-			} else if missing := o.Roles.Missing(ctx, account, e.call); missing != nil { // revoked, or from a peer that does not filter
-				reason = missing.Error()
-			} else if e.Nonce >= pooled {
-				// geth evicts all waiting transactions of an account at once (core/txpool/legacypool/queue.go, evictList).
-				hasExpired = hasExpired || o.hasExpired(e)
-				s := suspect{entry: e, isWaiting: e.Nonce > gap, hasExpired: hasExpired && e.WaitingSince != 0}
-				o.update(e.Hash, func(e *entry) { o.setUnpooled(e, s.isWaiting) })
-				if pause := time.Since(e.checkedAt); age == 0 || pause > slowPause || pause > offerPause && !s.isWaiting {
-					suspects = append(suspects, s)
-				}
-			} else if o.update(e.Hash, o.setPooled); e.Nonce == used && e.firstAt.IsZero() {
-				o.update(e.Hash, func(e *entry) { e.firstAt = time.Now() })
-			} else if e.Nonce == used && time.Since(e.firstAt) > examineAfter && time.Since(e.checkedAt) > slowPause && examined < maxExamined {
+			}
+			// geth evicts all waiting transactions of an account at once (core/txpool/legacypool/queue.go, evictList).
+			state.hasExpired = state.hasExpired || missingRole == nil && e.Nonce >= state.pooled && o.hasExpired(e)
+			v := judge(e, state, missingRole, time.Now())
+			if v.mustExamine = v.mustExamine && examined < maxExamined; v.mustExamine {
 				examined++
-				o.update(e.Hash, func(e *entry) { e.checkedAt = time.Now() })
 				if tx, err := e.decode(); err == nil {
-					reason = o.whyNoBlockTakes(ctx, tx, account)
+					v.dropReason = o.whyNoBlockTakes(ctx, tx, account)
 				}
 			}
-			if reason != "" {
-				o.update(e.Hash, func(e *entry) { o.drop(e, reason) })
-				hasDropped = true
-			}
+			o.update(e.Hash, func(kept *entry) {
+				if o.apply(kept, v); v.isSuspect {
+					suspects = append(suspects, suspect{e, v})
+				}
+			})
+			hasDropped = hasDropped || v.dropReason != ""
 		}
 	}
 	if reaches(inPool, o.Pool.Pending) { // copies would push the node's own transactions out of the pool
