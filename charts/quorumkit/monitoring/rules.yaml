@@ -81,7 +81,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.of }} of {{ $labels.network }} does not propose blocks when it is its turn'
-          description: Each turn that it misses costs the network some seconds. It is down, slow or cut off.
+          description: Each turn that it misses delays a block. It is down, slow or cut off.
 
       - alert: QuorumkitProposalRejected
         expr: increase(quorumkit_rejected_proposals_total[10m]) > 0

@@ -17,7 +17,9 @@ if TYPE_CHECKING:
 
 _MAX_RATE = 104_857_600  # bytes per second and connection
 _DEFAULT_FLUSH_PAUSE = 10  # milliseconds
-_TIMEOUTS = {"timeout_prevote": "300ms", "timeout_precommit": "300ms"}
+_NODES_TO_SPARE_ONE = 4
+_TIMEOUTS = {"timeout_prevote": "300ms", "timeout_precommit": "50ms"}
+"""Every round without a block ends with the whole `timeout_precommit`. Votes that come later can still decide it."""
 _TIMEOUT_DELTAS = {"timeout_prevote_delta": "500ms", "timeout_precommit_delta": "500ms", "timeout_propose_delta": "1s"}
 """Added to the timeouts after each round without a decision: on a busy machine, a large block may take many times as
 long as on an idle one.
@@ -25,8 +27,15 @@ long as on an idle one.
 
 
 def longest_timeout(period: float, round_number: int) -> float:
-    """Returns the time for which CometBFT waits for a proposal, in seconds. Its other timeouts are shorter."""
+    """Returns the longest time for which a node waits for a proposal, in seconds. Its other timeouts are shorter."""
     return period + 1.5 + round_number
+
+
+def propose_timeout(period: float, nodes: int) -> float:
+    """Returns CometBFT's timeout for the first proposal of a height, in seconds. A proposer waits until its block is
+    due, and the others must wait for that. Each turn of an absent validator takes the whole timeout, so it is short if
+    the network is large enough to go on without one. The bridge extends it when needed (`bridge/patience.py`)."""
+    return period + 0.4 if period >= 1 and nodes >= _NODES_TO_SPARE_ONE else longest_timeout(period, 0)
 
 
 def consensus_files(network: Network, node: Node) -> dict[str, bytes]:
@@ -106,8 +115,7 @@ def config_of(network: Network, node: Node) -> bytes:
         },
         "mempool": {"type": "flood", "size": 500, "max_txs_bytes": 8 * 2**20},
         "consensus": {
-            # A proposer waits until a block is due. The others must wait for that, and for the time to build it.
-            "timeout_propose": f"{round(1000 * longest_timeout(period, 0))}ms",
+            "timeout_propose": f"{round(1000 * propose_timeout(period, len(peers) + 1))}ms",
             **_TIMEOUTS,
             **_TIMEOUT_DELTAS,
             "timeout_commit": f"{listening_pause(network.spec.nodes.validators, period)}ms",

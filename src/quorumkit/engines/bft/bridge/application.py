@@ -47,6 +47,7 @@ from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Head, Payloa
 from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import BUSY_BLOCK, is_wake_up
 from quorumkit.engines.bft.bridge.metrics import BridgeMetrics
+from quorumkit.engines.bft.bridge.patience import Patience
 from quorumkit.engines.bft.bridge.peer_filter import PeerFilter
 from quorumkit.engines.bft.bridge.proposal import (
     MAX_PROPOSAL_SIZE,
@@ -120,6 +121,7 @@ class BlockSettings:
 class _Decided:
     height: int
     payload: Payload | None
+    validators: int
 
 
 def instant() -> Instant:
@@ -174,6 +176,7 @@ class Application:
         self.metrics = BridgeMetrics()
         self._clock = NetworkClock()
         self._lag = Lag(settings.period)
+        self._patience = Patience(settings.period)
         self._seen: dict[bytes, Instant] = {}
         """Proposals for the current height, with the time when each was first received."""
         self._seen_at_height = 0
@@ -259,6 +262,7 @@ class Application:
 
         CometBFT calls this as soon as the previous height is done, so the wait for the block period is here.
         """
+        self._patience.note_own_turn(request.height, self._now().steady)
         payload = await self.proposed(request.height, _seconds(request.time))
         if payload is None:
             return ResponsePrepareProposal()
@@ -342,6 +346,7 @@ class Application:
         """Returns this node's verdict on a proposal, before it votes."""
         before = self._now()
         self._start_height(request.height)
+        self._patience.note_proposal(request.height, before.steady)
         problem = self._check_time(request.height, _seconds(request.time), before)
         if problem is None or self._has_signed(request.hash):  # see `_find_problem`
             problem = await self._find_problem(request, before)
@@ -395,7 +400,7 @@ class Application:
             ) from None
         self._note_decided(payload, now)
         self._on_decided(request)
-        self._decided = _Decided(request.height, payload)
+        self._decided = _Decided(request.height, payload, len(request.decided_last_commit.votes))
         if payload is None:
             return ResponseFinalizeBlock(app_hash=_hash_bytes(self._execution.head.hash))
         await self._execution.execute(payload)
@@ -422,6 +427,15 @@ class Application:
         self._on_commit(decided.payload)
         self._on_metrics(self.metrics)
         retain = await self._execution.retain_height(_KEPT_WHEN_PRUNED) if self._pruned else 0
+        now = self._now().steady
+        delay = self._patience.delay_after(
+            decided.height,
+            now,
+            has_block=decided.payload is not None,
+            validators=decided.validators,
+            nodes=len(self._members()) + 1,
+        )
+        await self._until(now + delay)
         return ResponseCommit(retain_height=retain)
 
     async def _tell_idling(self, idling: Idling, decided: _Decided) -> None:

@@ -275,6 +275,8 @@ _START = 0.05  # minimum seconds between the start of a build and the release
 # seconds that geth needs per transaction (measured: 0.1 to 0.15 ms for transfers, on a busy machine)
 _PER_TRANSACTION = 0.0002
 _MAX_LEAD = 0.5  # fraction of a period
+_MAX_OVERTIME = 0.2
+"""Seconds beyond a period for which a proposer may wait: half of what `cometbft_config.propose_timeout` allows."""
 
 
 @dataclass(frozen=True)
@@ -400,13 +402,14 @@ def release_time(last: Released | None, *, parent: int, period: float, clock: Ne
     """Returns the release time of the next block by this node's steady clock.
 
     That is one period after the last release. If the block's timestamp would be ahead of network time, the release is
-    delayed by up to half a period, so that block time does not run ahead of real time.
+    delayed, so that block time does not run ahead of real time. It is never so late that the others stop waiting.
     """
     at = now.steady
     if last is not None:
-        at = max(at, min(released_at(last, period) + period, now.steady + period + _tolerance(period)))
+        at = max(at, released_at(last, period) + period)
     ahead = parent + 1 - clock.at(Instant(now.wall + at - now.steady, at))
-    return at + min(max(0.0, ahead), period / 2) if clock.is_sure else at
+    delay = min(max(0.0, ahead), period / 2) if clock.is_sure else 0.0
+    return min(at + delay, now.steady + period + _MAX_OVERTIME)
 
 
 def release_mark(due: float, now: Instant, period: float) -> float:

@@ -114,6 +114,7 @@ class Node:
         pruned: bool = True,
         period: float = 1,
         idling: Idling | None = None,
+        members: tuple[str, ...] = (MEMBER,),
     ) -> None:
         self.geth, self.clock, self.messages = geth or Geth(), Clock(), list[str]()
         self.app = Application(
@@ -121,7 +122,7 @@ class Node:
             BlockSettings(period, empty_blocks),
             fee_recipient="0x" + "01" * 20,
             pruned=pruned,
-            members=lambda: frozenset([MEMBER]),
+            members=lambda: frozenset(members),
             log=lambda level, text: self.messages.append(f"{level} {text}"),
             request_transactions=self._request_transactions,
             has_signed=lambda block: block == b"signed",
@@ -146,6 +147,8 @@ class Node:
 
     async def decided(self, height: int, *txs: bytes) -> abci.ResponseFinalizeBlock:
         request = abci.RequestFinalizeBlock(height=height, time=self.time(), txs=txs)
+        for _ in range(4):
+            request.decided_last_commit.votes.add()
         answer = await self.app.finalize_block(request)
         await self.app.commit(abci.RequestCommit())
         return answer
@@ -175,6 +178,25 @@ async def test_proposer_with_an_empty_pool_requests_transactions_after_a_busy_bl
     (data,) = await node.prepared(2)
 
     assert len(decode_proposal(data).fields["transactions"]) == proposed
+
+
+async def test_commit_is_answered_late_after_a_slow_proposal_but_geth_has_the_block_at_once(monkeypatch) -> None:
+    node = Node(members=("a", "b", "c"))
+    monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
+    await node.decided(1, *await node.prepared(1))
+    node.clock.time += 1.39
+    data = encode_proposal(node.geth.block(2, START + 1))
+    assert await node.accepts(2, data)
+    before, heads = node.clock.time, []
+
+    async def sleep(seconds: float) -> None:
+        heads.append(node.geth.head.number)
+        await node.clock.sleep(seconds)
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    await node.decided(2, data)
+
+    assert (heads, node.clock.time - before) == ([2], pytest.approx(0.78, abs=0.01))
 
 
 async def test_height_goes_from_proposal_to_commit() -> None:

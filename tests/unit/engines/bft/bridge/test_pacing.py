@@ -23,6 +23,7 @@ from quorumkit.engines.bft.bridge.proposal import (
     release_time,
     too_far_ahead,
 )
+from quorumkit.engines.bft.cometbft_config import propose_timeout
 
 NOW = Instant(wall=1_000_000.0, steady=500.0)
 
@@ -66,10 +67,12 @@ def test_clock_change_while_waiting_has_no_effect() -> None:
     assert release_time(last, parent=0, period=1, clock=synced_clock(), now=now) == pytest.approx(NOW.steady + 0.970)
 
 
-def test_block_time_that_ran_ahead_waits_half_a_period() -> None:
-    last = Released(mark=NOW.wall, seen=NOW)
-    ahead = math.floor(NOW.wall) + 30
-    assert release_time(last, parent=ahead, period=1, clock=synced_clock(), now=NOW) == NOW.steady + 1.5
+@pytest.mark.parametrize("period", [1, 5])
+@pytest.mark.parametrize(("mark_ahead", "parent_ahead"), [(0.0, 30), (0.45, 0), (0.45, 30)])
+def test_times_that_are_ahead_delay_a_block_but_fail_no_round(period, mark_ahead, parent_ahead):
+    last, parent = Released(mark=NOW.wall + mark_ahead, seen=NOW), math.floor(NOW.wall) + parent_ahead
+    delay = release_time(last, parent=parent, period=period, clock=synced_clock(), now=NOW) - NOW.steady
+    assert period < delay < propose_timeout(period, 4) - 0.15
 
 
 def test_mark_keeps_the_pace_for_slightly_late_blocks() -> None:
