@@ -221,6 +221,43 @@ async def test_proposer_without_gossip_makes_no_empty_block_after_a_full_block(
     assert 0 not in after_busy_blocks, sizes
 
 
+async def test_batch_takes_one_share_of_each_block_and_others_pass_it(
+    bft: Binary, binaries: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    share, count = 20, 160
+    monkeypatch.setattr(BlockSize, "expected", share * TRANSFER_GAS)
+    keys = batch_key, *light_keys = [AccountKey.fresh() for _ in range(3)]
+    alloc = {key.account: {"balance": "0x1"} for key in keys}
+    network = BftNetwork(tmp_path, **binaries, server=bft.helpers["quorumkit-rpc"].path, validators=2, alloc=alloc)
+    busy, batch = network.nodes[0], list[str]()
+
+    def transfer(key: AccountKey, nonce: int) -> str:
+        return sign(Transaction(CHAIN_ID, nonce, TRANSFER_GAS, key.address, 0, b""), key).raw
+
+    async def send_batch() -> None:
+        for nonce in range(count):
+            batch.append(await busy.send(transfer(batch_key, nonce)))
+
+    async def block_of(name: str) -> int:
+        async def found() -> str | None:
+            return (await busy.call("eth_getTransactionByHash", name) or {}).get("blockNumber")
+
+        await until(found, timeout=120)
+        return int(await found(), 16)
+
+    async with network, asyncio.TaskGroup() as tasks:
+        await until(lambda: connected(busy, 1), what="the nodes are connected")
+        await busy.reached(await busy.number() + 3)
+        sending = tasks.create_task(send_batch())
+        await until(lambda: len(batch) >= share)
+        light = [await node.send(transfer(key, 0)) for node, key in zip(network.nodes, light_keys, strict=True)]
+        await sending
+        last = await block_of(batch[-1])
+        sizes = [len((await busy.block(number))["transactions"]) for number in range(last + 1)]
+        assert max(sizes) <= 2 * share + len(light), sizes
+        assert max([await block_of(name) for name in light]) < last, sizes
+
+
 async def connected(node: BftNode, peers: int) -> bool:
     with contextlib.suppress(OSError):  # CometBFT's socket is not there at once
         found = await node.consensus("net_info")

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"time"
@@ -38,20 +39,25 @@ func (o *Outbox) follow(ctx context.Context, notify func(json.RawMessage), param
 }
 
 func (o *Outbox) onHead(ctx context.Context, event json.RawMessage) {
-	if head := new(header); json.Unmarshal(event, head) == nil {
-		if o.head.Store(head); o.count() > 0 {
-			o.removeIncluded(ctx, head.Number)
-		}
+	head := new(header)
+	if json.Unmarshal(event, head) != nil {
+		return
+	}
+	if o.count() > 0 {
+		o.removeIncluded(ctx, head.Number)
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.head.Store(head)
 	o.noteFullness()
+	o.startShare()
 	close(o.nextBlock)
 	o.nextBlock = make(chan struct{})
 }
 
 // copyOf reads geth's description of a transaction, without decoding all of it.
 func copyOf(fields json.RawMessage) (r record, call permissions.Call) {
+	var gasPrice, tipCap, feeCap string
 	for name, value := range gjson.ParseBytes(fields).ForEach {
 		switch name.Str {
 		case "hash":
@@ -60,6 +66,14 @@ func copyOf(fields json.RawMessage) (r record, call permissions.Call) {
 			r.From = common.HexToAddress(value.Str)
 		case "nonce":
 			r.Nonce, _ = hexutil.DecodeUint64(value.Str)
+		case "gas":
+			r.demand.gas = price(value.Str)
+		case "gasPrice":
+			gasPrice = value.Str
+		case "maxPriorityFeePerGas":
+			tipCap = value.Str
+		case "maxFeePerGas":
+			feeCap = value.Str
 		case "to":
 			if to := common.HexToAddress(value.Str); value.Str != "" {
 				call.To = &to
@@ -68,6 +82,7 @@ func copyOf(fields json.RawMessage) (r record, call permissions.Call) {
 			call.SetsCode = true
 		}
 	}
+	r.demand.tipCap, r.demand.feeCap = price(cmp.Or(tipCap, gasPrice)), price(cmp.Or(feeCap, gasPrice))
 	if r.Fields = fields; call.SetsCode {
 		if tx, err := r.decode(); err == nil {
 			call = permissions.CallOf(tx)
@@ -106,21 +121,31 @@ func (o *Outbox) onPending(fields json.RawMessage) {
 
 // removeIncluded removes the transactions of a block. Those who must not be a block behind call it with "latest".
 func (o *Outbox) removeIncluded(ctx context.Context, number any) error {
-	var block struct{ Transactions []common.Hash }
+	var block struct {
+		Transactions []common.Hash
+		GasUsed      hexutil.Uint64
+	}
 	if err := o.geth.Call(ctx, &block, "eth_getBlockByNumber", number, false); err != nil {
 		return err
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.blockSize = len(block.Transactions)
+	var found, declared float64
 	for _, hash := range block.Transactions {
 		o.included.Add(hash, struct{}{})
 		if e := o.entries[hash]; e != nil {
-			o.remove(e)
+			found, declared = found+1, declared+float64(e.demand.gas)
+			if o.remove(e); e.Accepted != 0 {
+				o.unservedSince, o.shares.isStalled = time.Time{}, false
+			}
 			if next := o.slots[slot{e.From, e.Nonce + 1}]; next != nil {
 				next.movedAt = time.Now()
 			}
 		}
+	}
+	if declared > 0 {
+		o.shares.noteGas(min(declared, float64(block.GasUsed)*found/float64(o.blockSize)), declared)
 	}
 	return nil
 }

@@ -18,7 +18,8 @@ import (
 
 var errBlobs = errors.New("this chain has no blob transactions (EIP-4844); nothing was sent")
 
-// admit applies all checks to a transaction, and reserves room in the pool. It calls beforeWaiting if it has to wait for room.
+// admit applies all checks to a transaction, and takes a part of the next block and room in the pool for it. It calls
+// beforeWaiting if it has to wait for either.
 func (o *Outbox) admit(ctx context.Context, p *parcel, beforeWaiting func()) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -43,6 +44,9 @@ func (o *Outbox) admit(ctx context.Context, p *parcel, beforeWaiting func()) err
 		if err := o.checkAccount(ctx, p.tx, p.sender(), p.hasNonce()); err != nil {
 			return err
 		}
+	}
+	if err := o.waitForShare(ctx, p, beforeWaiting); err != nil {
+		return err
 	}
 	return o.reserve(ctx, p, beforeWaiting)
 }

@@ -135,6 +135,7 @@ func (o *Outbox) load() error {
 			o.remove(known)
 		}
 		if tx, err := r.decode(); err == nil {
+			r.demand = demandOf(tx)
 			// The times keep the order of the lines, and make the transactions due for a review.
 			o.put(&entry{record: r, call: permissions.CallOf(tx), arrived: time.Now().Add(time.Duration(i-len(records)) - lateAfter)})
 		} else if r.Dropped != "" && r.Accepted != 0 {

@@ -74,6 +74,8 @@ type record struct {
 	Alias        *Alias          `json:"alias,omitempty"`
 	Dropped      string          `json:"dropped,omitempty"`
 	ReplacedBy   *common.Hash    `json:"replacedBy,omitempty"`
+
+	demand demand // is read from the transaction again at a start
 }
 
 func (r *record) size() int { return len(r.Raw) + len(r.Fields) }
@@ -141,9 +143,14 @@ type Outbox struct {
 	replaced lru.BasicLRU[common.Hash, slot]   // see isReplaced
 
 	bytes           int       // of the entries
+	own             int       // entries that this node has accepted
 	queued, waiting int       // entries that are not pooled, and those that wait for an earlier nonce
 	reserved        int       // transactions on their way to geth
 	fullSince       time.Time // zero if the pool has room for a transaction that can run
+
+	shares           shares
+	headAt, parentAt time.Time // when the newest block came, and the one before
+	unservedSince    time.Time // when a request first waited for its share, since a block last took a transaction of the node's
 
 	included      lru.BasicLRU[common.Hash, struct{}]
 	blockSize     int           // transactions in the newest block
@@ -159,7 +166,7 @@ func Open(client *geth.Client, settings Settings) (*Outbox, error) {
 	o := &Outbox{
 		Settings: settings, geth: client, entries: map[common.Hash]*entry{}, slots: map[slot]*entry{}, nextBlock: make(chan struct{}),
 		dropped: lru.NewBasicLRU[common.Hash, record](maxReasons), included: lru.NewBasicLRU[common.Hash, struct{}](maxIncluded),
-		replaced: lru.NewBasicLRU[common.Hash, slot](maxReasons), notices: make(chan hexutil.Bytes, maxNotices),
+		replaced: lru.NewBasicLRU[common.Hash, slot](maxReasons), notices: make(chan hexutil.Bytes, maxNotices), shares: newShares(),
 	}
 	o.head.Store(new(header))
 	if err := o.load(); err != nil {
@@ -242,7 +249,12 @@ func (o *Outbox) update(hash common.Hash, change func(*entry)) {
 // put adds an entry, in place of any with the same hash.
 func (o *Outbox) put(e *entry) {
 	if known := o.entries[e.Hash]; known != nil {
-		o.remove(known)
+		if o.remove(known); known.Accepted == 0 { // geth can report a transaction before it answers the sender
+			o.countCopy(known, -1)
+		}
+	}
+	if e.Accepted == 0 {
+		o.countCopy(e, 1)
 	}
 	o.dropped.Remove(e.Hash)
 	o.entries[e.Hash] = e
@@ -277,6 +289,9 @@ func (o *Outbox) remove(e *entry) {
 // tally adds an entry to the totals, or with the sign -1 takes it out.
 func (o *Outbox) tally(e *entry, sign int) {
 	o.bytes += sign * e.size()
+	if e.Accepted != 0 {
+		o.own += sign
+	}
 	if !e.isPooled {
 		o.queued += sign
 	}

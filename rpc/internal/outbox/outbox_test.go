@@ -31,7 +31,7 @@ import (
 func TestMain(m *testing.M) {
 	reviewInterval, lateAfter, examineAfter, refusedFor = 10*time.Millisecond, 20*time.Millisecond, 20*time.Millisecond, 50*time.Millisecond
 	offerPause, slowPause = 20*time.Millisecond, 50*time.Millisecond
-	maxFullWait = rpctest.Patience
+	maxFullWait, maxShareWait = rpctest.Patience, time.Hour
 	rpctest.RunMany(m)
 }
 
@@ -119,6 +119,21 @@ func (n *testNode) until(what string, isSo func() bool) {
 	}
 }
 
+func (n *testNode) untilItFollowsBlocks() {
+	n.until("the subscription to blocks", func() bool {
+		n.mu.Lock()
+		block := n.nextBlock
+		n.mu.Unlock()
+		n.chain.Commit()
+		select {
+		case <-block:
+			return true
+		case <-time.After(100 * time.Millisecond):
+			return false
+		}
+	})
+}
+
 func (n *testNode) statusOf(tx *types.Transaction) gjson.Result {
 	return n.call("quorumkit_transactionStatus", tx.Hash()).Get("result")
 }
@@ -201,18 +216,7 @@ func TestAccountIsNotStuckWhileItsQueueMoves(t *testing.T) {
 	n := newNode(t, Settings{})
 	// The simulated miner asks for a higher tip than the second transaction pays.
 	first, second := transfer(aliceKey, 0), transfer(aliceKey, 1, func(tx *types.DynamicFeeTx) { tx.GasTipCap = big.NewInt(1) })
-	n.until("the subscription to blocks", func() bool {
-		n.mu.Lock()
-		block := n.nextBlock
-		n.mu.Unlock()
-		n.chain.Commit()
-		select {
-		case <-block:
-			return true
-		case <-time.After(100 * time.Millisecond):
-			return false
-		}
-	})
+	n.untilItFollowsBlocks()
 	n.send(first)
 	n.send(second)
 	n.want(first, "pending", "")
@@ -470,11 +474,11 @@ func TestMissedTransactionsAreRelayed(t *testing.T) {
 			t.Errorf("%v: %s", q, got)
 		}
 	}
-	want(relayQuery{"block", 60, 9}, false) // they came after the block
-	want(relayQuery{"full block", 0, 9}, false)
-	want(relayQuery{"request", 0, 1}, true, first)
+	want(relayQuery{"block", 60, 9, 0}, false) // they came after the block
+	want(relayQuery{"full block", 0, 9, 0}, false)
+	want(relayQuery{"request", 0, 1, 0}, true, first)
 	n.call("quorumkit_takeRelayed", []hexutil.Bytes{rawOf(second), rawOf(received)})
 	n.until("the received one can run", func() bool { return len(n.snapshot(func(e *entry) bool { return !e.relayAt.IsZero() })) == 3 })
-	want(relayQuery{"pause", 0, 9}, true, received) // another node has relayed the second
-	want(relayQuery{"full block", 0, 9}, false)
+	want(relayQuery{"pause", 0, 9, 0}, true, received) // another node has relayed the second
+	want(relayQuery{"full block", 0, 9, 0}, false)
 }

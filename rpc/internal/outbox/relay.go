@@ -38,6 +38,7 @@ type relayQuery struct {
 	After    string
 	BlockAge float64 // seconds since the block was released
 	Limit    int
+	BlockGas uint64 // that the bridge would put into the next block; see share.go
 }
 
 type relayAnswer struct {
@@ -55,6 +56,9 @@ func (o *Outbox) transactionsToRelay(req *jsonrpc.Request) (methods.Handler, err
 			if err := o.removeIncluded(ctx, "latest"); err != nil {
 				return nil, err
 			}
+		}
+		if q.BlockGas > 0 {
+			o.setBlockGas(q.BlockGas)
 		}
 		late, askAgain := o.chooseLate(q)
 		answer, size := relayAnswer{[]hexutil.Bytes{}, askAgain}, 0
@@ -80,9 +84,12 @@ func (o *Outbox) chooseLate(q relayQuery) (chosen []record, relaysAll bool) {
 	case "block":
 		due = now.Add(-time.Duration(q.BlockAge * float64(time.Second)))
 	}
+	// Gossip is always a little behind a batch, and relaying that part would slow all nodes. So during a batch, a transaction must
+	// miss two blocks, unless a node that sends little has accepted it.
+	hasBatch, isQuiet := o.shares.hasBatch() && q.After != "request", o.shares.isQuiet()
 	var late []*entry
 	for _, e := range o.entries {
-		if e.isPooled && !e.relayAt.After(due) {
+		if e.isPooled && !e.relayAt.After(due) && (!hasBatch || e.arrived.Before(o.parentAt) || isQuiet && e.Accepted != 0) {
 			late = append(late, e)
 		}
 	}
@@ -95,7 +102,9 @@ func (o *Outbox) chooseLate(q relayQuery) (chosen []record, relaysAll bool) {
 		e.relayAt = now.Add(e.relayPause)
 		chosen = append(chosen, e.record)
 	}
-	if q.After != "pause" && float64(len(chosen)) > relayAllShare*float64(o.blockSize) {
+	if hasBatch {
+		o.relayAllUntil = time.Time{}
+	} else if q.After != "pause" && float64(len(chosen)) > relayAllShare*float64(o.blockSize) {
 		o.relayAllUntil = now.Add(relayAllFor)
 	}
 	return chosen, now.Before(o.relayAllUntil)

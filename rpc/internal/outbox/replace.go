@@ -112,7 +112,7 @@ func (o *Outbox) freeRival(p *parcel) *entry {
 // swap keeps a parcel in the place of its rival. accepted is 0 for a peer's transaction.
 func (o *Outbox) swap(rival *entry, p *parcel, accepted int64) error {
 	raw, _ := p.tx.MarshalBinary()
-	r := record{Hash: p.tx.Hash(), From: p.from, Nonce: p.tx.Nonce(), Raw: raw, Accepted: accepted, Alias: p.Alias}
+	r := record{Hash: p.tx.Hash(), From: p.from, Nonce: p.tx.Nonce(), Raw: raw, Accepted: accepted, Alias: p.Alias, demand: demandOf(p.tx)}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if e := o.entries[rival.Hash]; e != nil {

@@ -49,7 +49,10 @@ type parcel struct {
 	hash common.Hash
 	err  error
 
-	began time.Time // when it first asked for room
+	claim         *claim    // nil until it asks for its share of a block
+	isBulk        bool      // its message has many transactions
+	shareDeadline time.Time // when it stops waiting for its share of a block
+	began         time.Time // when it first asked for room
 }
 
 // sender returns the zero address for an invalid signature, which geth refuses.
@@ -73,10 +76,12 @@ func (o *Outbox) sendAll(ctx context.Context, parcels []*parcel) {
 	submit := func() {
 		o.submit(ctx, group)
 		o.release(len(group))
+		o.returnShares(group)
 		group, sent = nil, append(sent, group...)
 	}
+	deadline := shareDeadline(ctx)
 	for _, p := range parcels {
-		if p.err != nil {
+		if p.isBulk, p.shareDeadline = len(parcels) > bulkSize, deadline; p.err != nil {
 			continue
 		}
 		if p.Signed == nil || len(group) == geth.MaxBatchSize {
@@ -100,6 +105,7 @@ func (o *Outbox) sendAll(ctx context.Context, parcels []*parcel) {
 		o.replaceForFree(ctx, p)
 	}
 	o.retryRefused(ctx, sent)
+	o.returnShares(parcels)
 }
 
 // detach returns a context that does not end when the client leaves.
@@ -133,6 +139,7 @@ func (o *Outbox) submit(ctx context.Context, parcels []*parcel) {
 			from, e.arrived, e.isPooled, e.relayAt = known.From, known.arrived, known.isPooled, known.relayAt
 		}
 		e.record = record{Hash: p.hash, From: from, Nonce: p.tx.Nonce(), Raw: raws[i], Accepted: arrived.Unix(), Alias: p.Alias}
+		e.demand = demandOf(p.tx)
 		o.put(e)
 	}
 	if err := o.file.flush(); err != nil {

@@ -19,6 +19,7 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/outbox"
 )
 
 // maxAsync is how many asynchronous transactions can be under way, as in GoQuorum.
@@ -49,7 +50,7 @@ func (api *API) sendAsync(table *methods.Table) methods.Route {
 		}
 		send := func(ctx context.Context) {
 			defer func() { <-api.async }()
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), geth.RequestTimeout)
+			ctx, cancel := context.WithTimeout(outbox.WithoutShareWait(context.WithoutCancel(ctx)), geth.RequestTimeout)
 			defer cancel()
 			var hash common.Hash
 			err := callTable(ctx, table, &hash, "eth_sendTransaction", req.Params, req.PrivateField)

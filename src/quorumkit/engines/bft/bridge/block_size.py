@@ -22,9 +22,12 @@ MIN_GAS: Final = 2**24
 _MIN_MEASURED_GAS = 2_000_000
 """Smaller blocks are not measured, as most of their time does not depend on their size."""
 _MEASURED_BLOCKS = 3
+_GUESSED_SPEED = 2.0 * MIN_GAS  # gas a second
 _CHECK_SHARE = 0.5  # of a period
-_TOLERANCE = 1.25
-"""Factor by which a block may exceed the limit, as a smaller block must be built a second time."""
+_TOLERANCE = 1.5
+"""Factor by which a block may exceed the limit, as a smaller block must be built a second time. The pool has up to that
+much while one node sends a batch (`rpc/internal/outbox/share.go`)."""
+_FULL_SHARE = 0.8  # of the limit
 
 _ROOMY_HEAP, _FULL_HEAP = 0.5, 0.85
 """Shares of geth's memory limit between which the limit for blocks falls to `MIN_GAS`."""
@@ -76,10 +79,16 @@ class BlockSize:
     @property
     def limit(self) -> int:
         """Gas that the next block should use at most. There is no limit until a block has been measured."""
-        if not self._measured:
-            return sys.maxsize
-        gas_per_second = sum(gas for gas, _ in self._measured) / sum(seconds for _, seconds in self._measured)
-        return max(MIN_GAS, int(gas_per_second * self._seconds * self._room))
+        return max(MIN_GAS, self.expected) if self._measured else sys.maxsize
+
+    @property
+    def expected(self) -> int:
+        """Gas that nodes should take in for the next block; a guess until a block has been measured. On a slow machine
+        it is below the limit, which must have room for the largest transaction."""
+        speed = _GUESSED_SPEED
+        if self._measured:
+            speed = sum(gas for gas, _ in self._measured) / sum(seconds for _, seconds in self._measured)
+        return max(MIN_GAS // 2, int(speed * self._seconds * self._room))
 
     def fitting_count(self, count: int, gas: int) -> int:
         """Returns how many of a block's `count` transactions to keep, if together they use `gas`."""
@@ -89,4 +98,4 @@ class BlockSize:
     def is_full(self, gas: int) -> bool:
         """Returns whether a block that used `gas` has probably left transactions out for lack of room. Its proposer has
         its own limit, which is similar."""
-        return gas * _TOLERANCE >= self.limit
+        return gas >= _FULL_SHARE * self.limit

@@ -115,6 +115,11 @@ class Execution:
             raise RuntimeError("not started")
         return self._head
 
+    @property
+    def block_gas(self) -> int:
+        """Gas that nodes should take in for the next block."""
+        return self._size.expected
+
     async def start(self) -> Head:
         """Waits for geth, and restores it to the last committed block as far as possible without CometBFT. Returns
         geth's head; CometBFT then replays all later heights.

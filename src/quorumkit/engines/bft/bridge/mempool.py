@@ -54,7 +54,7 @@ class RelaySettings:
     spread: float = 0.15
     """Time within which the nodes start to forward, at random moments."""
     request_timeout: float = 0.8
-    """Time that a proposer waits for transactions. The others wait 1.5 s longer than a period for a proposal."""
+    """Time that a proposer waits for transactions. The others wait at least 1.4 s for a proposal."""
     retry_delay: float = _RETRY_DELAY
     max_sent: int = _MAX_RECEIVED // 4
     """Maximum number of transactions that a node sends to the others at one height."""
@@ -82,6 +82,7 @@ class Relay:
         self._now = now
         self._released: float | None = None
         """Time at which the last block was released; None if the block was full."""
+        self._block_gas = 0
         self._own: set[bytes] = set()
         """Packs that this node created at this height."""
         self._height = 0
@@ -91,9 +92,11 @@ class Relay:
         self._received: asyncio.Queue[list[bytes]] = asyncio.Queue(_MAX_WAITING_PACKS)
         self._room, self._to_give = _MAX_RECEIVED, self._settings.max_sent
 
-    def decided(self, height: int, *, released: float, is_full: bool = False) -> None:
+    def decided(self, height: int, *, released: float, is_full: bool = False, block_gas: int = 0) -> None:
         """Reports that a height is done and its block is geth's head. `released` is the time at which the last block
-        was released. If that block `is_full`, its proposer had enough transactions, and none are forwarded."""
+        was released. If that block `is_full`, its proposer had enough transactions, and none are forwarded. The server
+        takes in its share of `block_gas` for each block (`rpc/internal/outbox/share.go`)."""
+        self._block_gas = block_gas
         if height != self._height:
             self._height, self._released = height, None if is_full else released
             self._room, self._to_give = _MAX_RECEIVED, self._settings.max_sent
@@ -153,7 +156,7 @@ class Relay:
                     await self._decided.wait()
             spread = self._settings.spread / (1 if self._decided.is_set() else 2)
             await asyncio.sleep(random.uniform(0, spread))  # noqa: S311
-            answer = await server.call("quorumkit_transactionsToRelay", self._query())
+            answer = await server.call("quorumkit_transactionsToRelay", self._query() | {"blockGas": self._block_gas})
             with expecting("quorumkit_transactionsToRelay"):
                 raws, asks_again = [bytes.fromhex(raw[2:]) for raw in answer["transactions"]], answer["askAgain"]
             self._to_give -= len(raws)

@@ -151,7 +151,12 @@ async def run_bridge(
 
     def on_metrics(metrics: BridgeMetrics) -> None:
         wake_up.decided(metrics.height)
-        relay.decided(metrics.height, released=metrics.released, is_full=execution.last_block_was_full)
+        relay.decided(
+            metrics.height,
+            released=metrics.released,
+            is_full=execution.last_block_was_full,
+            block_gas=execution.block_gas,
+        )
         for name, value in metrics.as_mapping().items():
             publish(name, value)
 

@@ -99,3 +99,12 @@ def test_full_memory_neither_empties_a_block_nor_keeps_a_large_transaction_out()
 def test_memory_limit_is_read_as_go_does():
     texts = ("644245094", "5B", "900MiB", "2GiB", "off", "")
     assert [block_size.go_memory_limit(text) for text in texts] == [644245094, 5, 900 << 20, 2 << 30, None, None]
+
+
+def test_expected_size_is_a_guess_until_a_block_is_measured() -> None:
+    size = BlockSize(1.0)
+    assert size.expected == MIN_GAS
+    size.measure(100_000_000, 0.5)
+    assert size.expected == size.limit == 100_000_000
+    size.measure(2_000_000, 100.0)
+    assert (size.expected, size.limit) == (MIN_GAS // 2, MIN_GAS)

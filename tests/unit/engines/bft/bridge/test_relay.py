@@ -105,17 +105,17 @@ async def test_missed_transactions_are_relayed_within_the_limit_of_a_height(tmp_
 
     async with relaying(tmp_path, max_sent=3) as node:
         node.answers += [{"transactions": raws, "askAgain": True} for raws in (["0x01", "0x02"], ["0x03"])]
-        node.relay.decided(1, released=98.5)
+        node.relay.decided(1, released=98.5, block_gas=7)
         await until(lambda: len(node.packs) == 2)
         assert [unpack_transactions(pack, maximum=ALL) for pack in node.packs] == [[b"\1", b"\2"], [b"\3"]]
         assert node.relay.accept(node.packs[0]), "CometBFT asks about its own, too"
-        node.relay.decided(2, released=99.0, is_full=True)
+        node.relay.decided(2, released=99.0, is_full=True, block_gas=8)
         await until(lambda: len(node.queries) == 3)
 
     assert node.queries == [
-        {"after": "block", "limit": 3, "blockAge": 1.5},
-        {"after": "pause", "limit": 1},
-        {"after": "full block"},
+        {"after": "block", "limit": 3, "blockAge": 1.5, "blockGas": 7},
+        {"after": "pause", "limit": 1, "blockGas": 7},
+        {"after": "full block", "blockGas": 8},
     ]
     assert node.received == []
 
