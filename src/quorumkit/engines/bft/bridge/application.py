@@ -105,7 +105,7 @@ class Execution(Protocol):
 
 @dataclass(frozen=True)
 class BlockSettings:
-    """Settings for making blocks, the same on every node."""
+    """Settings for making blocks."""
 
     period: float
     """Time between blocks in seconds, at least 1, as timestamps are whole seconds."""
@@ -115,6 +115,8 @@ class BlockSettings:
     """If True, no block may use so much gas that the next block would have a base fee."""
     start_height: int = 0
     """Consensus begins after geth's last block of this height: the genesis, a filler block or a recovery block."""
+    propose_timeout: float | None = None
+    """CometBFT's timeout for proposals in seconds (see `patience.py`)."""
 
 
 @dataclass(frozen=True)
@@ -176,7 +178,7 @@ class Application:
         self.metrics = BridgeMetrics()
         self._clock = NetworkClock()
         self._lag = Lag(settings.period)
-        self._patience = Patience(settings.period)
+        self._patience = Patience(settings.period, settings.propose_timeout)
         self._seen: dict[bytes, Instant] = {}
         """Proposals for the current height, with the time when each was first received."""
         self._seen_at_height = 0
@@ -429,11 +431,7 @@ class Application:
         retain = await self._execution.retain_height(_KEPT_WHEN_PRUNED) if self._pruned else 0
         now = self._now().steady
         delay = self._patience.delay_after(
-            decided.height,
-            now,
-            has_block=decided.payload is not None,
-            validators=decided.validators,
-            nodes=len(self._members()) + 1,
+            decided.height, now, has_block=decided.payload is not None, validators=decided.validators
         )
         await self._until(now + delay)
         return ResponseCommit(retain_height=retain)

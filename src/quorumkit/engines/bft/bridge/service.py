@@ -18,6 +18,7 @@ from quorumkit.engines.bft.bridge.grant import Grant
 from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, RelaySettings, WakeUp, first_transaction
 from quorumkit.engines.bft.bridge.metrics import BridgeMetrics
+from quorumkit.engines.bft.bridge.patience import configured_timeout
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import follow_senders
 from quorumkit.engines.bft.bridge.proposal import decode_proposal
@@ -179,7 +180,13 @@ async def run_bridge(
             await idling.read_vote(head.hash)
             answers = application(
                 execution,
-                BlockSettings(settings.period, settings.empty_blocks, settings.free_gas, start_height(directory)),
+                BlockSettings(
+                    settings.period,
+                    settings.empty_blocks,
+                    settings.free_gas,
+                    start_height(directory),
+                    configured_timeout(directory),
+                ),
                 fee_recipient=settings.fee_recipient,
                 pruned=settings.pruned,
                 members=settings.members,

@@ -114,15 +114,15 @@ class Node:
         pruned: bool = True,
         period: float = 1,
         idling: Idling | None = None,
-        members: tuple[str, ...] = (MEMBER,),
+        propose_timeout: float | None = None,
     ) -> None:
         self.geth, self.clock, self.messages = geth or Geth(), Clock(), list[str]()
         self.app = Application(
             self.geth,
-            BlockSettings(period, empty_blocks),
+            BlockSettings(period, empty_blocks, propose_timeout=propose_timeout),
             fee_recipient="0x" + "01" * 20,
             pruned=pruned,
-            members=lambda: frozenset(members),
+            members=lambda: frozenset([MEMBER]),
             log=lambda level, text: self.messages.append(f"{level} {text}"),
             request_transactions=self._request_transactions,
             has_signed=lambda block: block == b"signed",
@@ -181,7 +181,7 @@ async def test_proposer_with_an_empty_pool_requests_transactions_after_a_busy_bl
 
 
 async def test_commit_is_answered_late_after_a_slow_proposal_but_geth_has_the_block_at_once(monkeypatch) -> None:
-    node = Node(members=("a", "b", "c"))
+    node = Node(propose_timeout=1.4)
     monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
     await node.decided(1, *await node.prepared(1))
     node.clock.time += 1.39
