@@ -20,6 +20,7 @@ from quorumkit.model.node_status import (
 )
 from quorumkit.model.problems import Problem
 from quorumkit.model.recovery import MISSED_RECOVERY
+from quorumkit.model.roster import NOT_CONNECTED
 from quorumkit.util.amounts import duration_words, size_words
 
 NOT_READY, PEERS_MISSING, SLOW_BLOCK = "not_ready", "peers_missing", "slow_block"
@@ -148,7 +149,11 @@ def causes_in(statuses: Sequence[NodeStatus]) -> list[tuple[NodeStatus, Problem]
 
 
 def _causes(problems: Sequence[Problem], status: NodeStatus) -> list[Problem]:
+    absences = [problem for problem in problems if problem.code == "validator_absent"]
+
     def cause_of(problem: Problem) -> Problem:
+        if problem in absences and not problem.text.endswith(NOT_CONNECTED):
+            return problem
         causes = (each for each in problems if each.code in problem.kind.follows)
         compared = _NOT_COMPARED.search(problem.text) if problem.code == PRIVATE else None
         member = compared[1] if compared else problem.member
@@ -156,7 +161,6 @@ def _causes(problems: Sequence[Problem], status: NodeStatus) -> list[Problem]:
         return cause_of(cause) if cause else problem
 
     cause = {problem: cause_of(problem) for problem in problems}
-    absences = [problem for problem in problems if problem.code == "validator_absent"]
     halt = next((problem for problem in problems if problem.kind.stops_blocks), None)
     if halt and absences and all(cause[each] != each for each in absences):
         waits = (SLOW_BLOCK, NOT_READY) if status.state in ("waiting", "syncing", "stalled") else (SLOW_BLOCK,)

@@ -11,6 +11,8 @@ from quorumkit.model.problems import Problem
 
 WAY_BACK = "ask a member for `members invite NAME --returning`, and use it with `join`"
 
+NOT_CONNECTED = "is not connected"
+
 UNSIGNED = "unsigned_heights"
 """Figure: the heights since each validator last signed or proposed, by the name of its node."""
 
@@ -123,7 +125,7 @@ class Attendance:
         found += [
             Problem(
                 "member_absent",
-                f"{member.label} is not connected",
+                f"{member.label} {NOT_CONNECTED}",
                 "its node must run, and its ports must be open",
                 member.label,
             )
@@ -161,7 +163,7 @@ class Attendance:
         elif member.name in self.outdated:
             why, remedy = "runs with keys that it has replaced", "its operator must run `keys rotate`"
         elif member.name in self.unconnected:
-            why, remedy = "is not connected", "its node must run, and its ports must be open"
+            why, remedy = NOT_CONNECTED, "its node must run, and its ports must be open"
         elif member.name in self.silent:
             why, remedy = "is connected, but has signed none of the last blocks", "its operator must see its status"
         else:

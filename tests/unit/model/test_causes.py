@@ -39,7 +39,7 @@ def test_cause_without_effects_stays_a_warning():
 
 
 def test_problems_with_another_cause_stay_and_come_after_it():
-    other = Problem("validator_absent", "the validator port is expelled", "", "port")
+    other = Problem("validator_absent", "the validator bank is denied, but still has a seat", "", "bank")
     assert codes(causes_in(insurer(other, *EFFECTS, LINK))) == [
         "link_down",
         "not_ready",
