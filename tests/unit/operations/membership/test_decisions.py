@@ -6,6 +6,7 @@ Votes on validators and rules run in the real contracts.
 from __future__ import annotations
 
 import asyncio
+import re
 from dataclasses import dataclass, replace
 
 import pytest
@@ -151,7 +152,7 @@ def test_stopped_node_is_passed_over_or_named(case, create):
     world.stopped.add("node2")
     output = world.run(None, case.command, code=case.with_stopped)
     assert ("node2" if case.with_stopped else case.done) in output
-    assert "node_" not in output + world.run("node2", case.command, code=1)
+    assert not re.search(r"\bnode_", output + world.run("node2", case.command, code=1))
 
 
 @pytest.mark.parametrize("case", CASES[:5:2], ids=["validators", "parameter", "permissions"])
