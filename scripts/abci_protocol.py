@@ -9,7 +9,7 @@ from pathlib import Path
 from grpc_tools import protoc
 
 BRIDGE = Path(__file__).parents[1] / "src" / "quorumkit" / "engines" / "bft" / "bridge"
-NAME = "abci"
+NAMES = ("abci", "privval")
 
 
 def generate(into: Path) -> list[Path]:
@@ -26,12 +26,12 @@ def generate(into: Path) -> list[Path]:
                 f"-I{common}",
                 f"--python_out={into}",
                 f"--pyi_out={into}",
-                f"{NAME}.proto",
+                *(f"{name}.proto" for name in NAMES),
             ]
         )
     if code:
         sys.exit(code)
-    return [into / f"{NAME}_pb2.py", into / f"{NAME}_pb2.pyi"]
+    return [into / f"{name}_pb2.{suffix}" for name in NAMES for suffix in ("py", "pyi")]
 
 
 if __name__ == "__main__":

@@ -127,6 +127,9 @@ keys:
   seal: ""
   # -- Public half of an age key (`age1…`) that opens the keys too, if the service's key is lost.
   offline: ""
+  # -- Ed25519 key with which a new node votes, and which never leaves its service; written like `keys.seal`. With
+  # several nodes, put `{node}` into the key's name. An existing node moves there with `keys rotate`.
+  validator: ""
   # -- Secret whose keys become the service's credentials, such as `VAULT_TOKEN` or `QUORUMKIT_PKCS11_PIN`.
   existingSecret: ""
   # -- Certificates of the authority that signed Vault's certificate, as PEM text (`--set-file`).

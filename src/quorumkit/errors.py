@@ -70,7 +70,7 @@ class NodeError(QuorumkitError):
 
 
 class KeyServiceError(NodeError):
-    """The service that seals a node's keys does not answer, or refuses."""
+    """The service that seals a node's keys, or signs for it, does not answer, or refuses."""
 
 
 class RestartNeededError(NodeError):

@@ -9,6 +9,7 @@ import os
 import secrets
 import shutil
 import subprocess
+import sys
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -38,6 +39,7 @@ class Vault:
     host: str = "127.0.0.1"
     authority: Path | None = None
     """The file of the authority that has signed its certificate, if it has TLS."""
+    pid: int = 0
 
     @property
     def key(self) -> str:
@@ -49,9 +51,18 @@ class Vault:
         with urllib.request.urlopen(request, timeout=30) as response:
             return json.loads(response.read() or "null")
 
+    def validator_key(self, name: str = "validator") -> str:
+        """Creates an ed25519 key that cannot be exported, and returns its address."""
+        self.post(f"transit/keys/{name}", {"type": "ed25519"})
+        return f"vault://{self.host}:{self.port}/transit/{name}"
+
     def new_token(self, **options: Any) -> str:
-        """Creates a token that may use the key, with options such as `ttl` or `period`."""
-        policy = 'path "transit/+/quorumkit" { capabilities = ["update"] }'
+        """Creates a token that may use the keys, with options such as `ttl` or `period`."""
+        policy = """
+            path "transit/+/quorumkit" { capabilities = ["update"] }
+            path "transit/sign/validator" { capabilities = ["update"] }
+            path "transit/keys/validator" { capabilities = ["read"] }
+        """
         self.post("sys/policies/acl/node", {"policy": policy})
         return str(self.post("auth/token/create", {"policies": ["node"], **options})["auth"]["client_token"])
 
@@ -77,6 +88,7 @@ def running_vault(home: Path, host: str | None = None) -> Iterator[Vault]:
     environment = {"HOME": str(home), "PATH": os.defpath, "SNOWFLAKE_DISABLE_PLATFORM_DETECTION": "true"}
     command = [str(VAULT), "server", "-dev", "-dev-no-store-token", *options]
     with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+        vault.pid = server.pid
 
         def has_transit() -> bool:
             with contextlib.suppress(OSError):
@@ -103,6 +115,44 @@ def softhsm_token(folder: Path) -> dict[str, str]:
     ):
         subprocess.run(["softhsm2-util", *words, "--pin", PIN], env=os.environ | found, check=True, capture_output=True)
     return found | {"QUORUMKIT_PKCS11_MODULE": str(SOFTHSM), "QUORUMKIT_PKCS11_PIN": PIN}
+
+
+_KEY_PAIR = """
+import sys, pkcs11
+from pkcs11 import Attribute
+module, pin, label = sys.argv[1:]
+with pkcs11.lib(module).get_token(token_label="nodes").open(rw=True, user_pin=pin) as session:
+    curve = {Attribute.EC_PARAMS: bytes.fromhex("06032b6570")}
+    parameters = session.create_domain_parameters(pkcs11.KeyType.EC_EDWARDS, curve, local=True)
+    _, key = parameters.generate_keypair(mechanism=pkcs11.Mechanism.EC_EDWARDS_KEY_PAIR_GEN, store=True, label=label)
+    assert key[Attribute.NEVER_EXTRACTABLE] and key[Attribute.SENSITIVE]
+"""
+
+
+def softhsm_validator_key(label: str = "validator") -> str:
+    """Generates an ed25519 key that cannot be exported in the token of the environment, and returns its address."""
+    subprocess.run([sys.executable, "-c", _KEY_PAIR, str(SOFTHSM), PIN, label], check=True)
+    return f"pkcs11:token=nodes;object={label}"
+
+
+_SIGNER = """#!/bin/sh
+set -e
+[ -e "$0.away" ] && { echo away >&2; exit 1; }
+[ -e "$0.delay" ] && sleep "$(cat "$0.delay")"
+case $1 in
+public-key) openssl pkey -in "$0.pem" -pubout -outform DER | base64 ;;
+sign) base64 -d > "$0.$$"; openssl pkeyutl -sign -rawin -inkey "$0.pem" -in "$0.$$" | base64; rm "$0.$$" ;;
+esac
+"""
+
+
+def signing_program(path: Path, algorithm: str = "ed25519") -> str:
+    """Writes a program that signs with OpenSSL, and returns its address. It fails while the file `PATH.away` exists,
+    and first sleeps for the seconds in `PATH.delay`."""
+    subprocess.run(["openssl", "genpkey", "-algorithm", algorithm, "-out", f"{path}.pem"], check=True)
+    path.write_text(_SIGNER)
+    path.chmod(0o700)
+    return f"command:{path}"
 
 
 def program_service(path: Path) -> str:

@@ -1,31 +1,42 @@
-{{/* The spec's section `keys`, as a map; empty if the nodes' keys are not sealed. */}}
+{{/* The spec's section `keys`, as a map; empty if the nodes use no key service. */}}
 {{- define "quorumkit.keysSpec" -}}
 {{- $keys := .Values.keys | default dict -}}
-{{- if $keys.seal }}
-{{- if ne (include "quorumkit.consensus" .) "bft" }}{{ fail "keys.seal: only with the consensus kind bft" }}{{ end }}
-keys:
-  seal: {{ toJson $keys.seal }}
-  {{- with $keys.offline }}
-  offline: {{ toJson . }}
-  {{- end }}
-{{- else if or $keys.offline $keys.to }}
+{{- if and (not $keys.seal) (or $keys.offline (and $keys.to (not $keys.validator))) }}
 {{- fail "keys.offline, keys.to: only with keys.seal" }}
+{{- end }}
+{{- if or $keys.seal $keys.validator }}
+{{- if ne (include "quorumkit.consensus" .) "bft" }}
+{{- fail (printf "keys.%s: only with the consensus kind bft" (ternary "seal" "validator" (not (empty $keys.seal)))) }}
+{{- end }}
+keys:
+  {{- range $name := list "seal" "offline" "validator" }}
+  {{- with get $keys $name }}
+  {{ $name }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
 {{- end }}
 {{- end -}}
 
 {{/* "true" if the nodes log in to Vault with the token of their service account. */}}
 {{- define "quorumkit.logsInWithAccount" -}}
-{{- if regexMatch "^vault:.*[?&]role=" ((.Values.keys | default dict).seal | default "") }}true{{ end -}}
+{{- $keys := .Values.keys | default dict -}}
+{{- $pattern := "^vault:.*[?&]role=" -}}
+{{- if or (regexMatch $pattern ($keys.seal | default "")) (regexMatch $pattern ($keys.validator | default "")) }}true{{ end -}}
 {{- end -}}
 
-{{/* Egress rule for the key service: Vault's port, or every port of `keys.to`. */}}
+{{/* Egress rule for the key services: Vault's ports, or every port of `keys.to` if another service needs that. */}}
 {{- define "quorumkit.keysEgress" -}}
 {{- $keys := .Values.keys | default dict -}}
 {{- $rule := dict -}}
-{{- if hasPrefix "vault:" ($keys.seal | default "") -}}
-{{- $port := regexFind ":[0-9]+$" (urlParse $keys.seal).host | trimPrefix ":" | default "8200" | int -}}
-{{- $_ := set $rule "ports" (list (dict "protocol" "TCP" "port" $port)) -}}
+{{- $ports := list -}}
+{{- $hasOther := false -}}
+{{- range compact (list $keys.seal $keys.validator) -}}
+{{- if hasPrefix "vault:" . -}}
+{{- $port := regexFind ":[0-9]+$" (urlParse (replace "{node}" "node" .)).host | trimPrefix ":" | default "8200" | int -}}
+{{- $ports = append $ports (dict "protocol" "TCP" "port" $port) | uniq -}}
+{{- else }}{{ $hasOther = true }}{{ end -}}
 {{- end -}}
+{{- if and $ports (not (and $hasOther $keys.to)) }}{{ $_ := set $rule "ports" $ports }}{{ end -}}
 {{- with $keys.to }}{{ $_ := set $rule "to" . }}{{ end -}}
 {{- with $rule }}{{ toYaml (list .) }}{{ end -}}
 {{- end -}}

@@ -74,6 +74,8 @@ class BackupResult:
     """Whether no blocks were made during the backup."""
     warning: str | None = None
     """Warning about a node that is not in sync again, or about files that the backup lacks."""
+    devices: Sequence[str] = ()
+    """Addresses of the validator keys that are in a device, and so not in the backup."""
 
 
 def back_up(
@@ -138,7 +140,7 @@ def back_up(
                     yield files
 
         backed_up = _summary(directory, network.spec.name, names, source, made)
-        content = _write(directory, backed_up, backup_rules, still, path, lock, progress)
+        content, devices = _write(directory, backed_up, backup_rules, still, path, lock, progress)
     # Nobody knows whether a backup in a pipe or in a container's /tmp ever arrives in a safe place.
     if len(names) == len(network.plan.nodes) and not isinstance(path, Pipe) and not is_temporary(path):
         note_backup(directory, path, [tree.path for tree in trees.values() if isinstance(tree, Tree)])
@@ -151,7 +153,7 @@ def back_up(
     except NodeError as error:
         warning = error.message
     seconds = time.monotonic() - began
-    return BackupResult(path, _size_of(path), content, seconds, backed_up, pauses.made, stops_blocks, warning)
+    return BackupResult(path, _size_of(path), content, seconds, backed_up, pauses.made, stops_blocks, warning, devices)
 
 
 def _snapshots(
@@ -255,8 +257,9 @@ def _write(
     path: Location,
     lock: Lock,
     progress: Progress,
-) -> int:
-    """Writes a backup, and returns the bytes of its files. `still` gives a node's files, which must not change."""
+) -> tuple[int, list[str]]:
+    """Writes a backup, and returns the bytes of its files and `Outline.devices`. `still` gives a node's files, which
+    must not change."""
     copied, source = _Copied(progress), backed_up.chain_of
     with (
         Outline(backed_up, private_directory(directory.state), needs_payloads=False) as outline,
@@ -283,8 +286,9 @@ def _write(
                 f"a node could not start from this backup: {fault}",
                 hint="repair the node, or back up the others with --node; see quorumkit status",
             )
+        devices = outline.devices()
         writer.finish()
-    return writer.size
+    return writer.size, devices
 
 
 def _add_launch_files(writer: Writer, node: Path, place: PurePosixPath) -> set[PurePosixPath]:

@@ -19,6 +19,7 @@ from quorumkit.backup.contents import CHAIN, NODES, BackupSummary
 from quorumkit.backup.resources import allow_all_descriptors, scratch_directory
 from quorumkit.errors import NewerFormatError, QuorumkitError
 from quorumkit.membership.start_check import PAYLOADS, check_start
+from quorumkit.model.device_key import device_keys
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.key_files import KINDS
 from quorumkit.platforms.identities import check_network_files
@@ -88,6 +89,10 @@ class Outline(contextlib.ExitStack):
         except QuorumkitError as error:
             return error.message.replace(f"{self._path}/", "")
         return None
+
+    def devices(self) -> list[str]:
+        """Returns the addresses of the validator keys that the backup only names. Call it if there is no `fault`."""
+        return [key.address for name in self._nodes for key in device_keys(self._path / NODES / name)]
 
     def _keeps(self, file: PurePosixPath, size: int) -> bool:
         if not file.match(f"{NODES}/*/{PAYLOADS}*"):

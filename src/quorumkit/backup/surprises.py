@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from quorumkit.backup.contents import RESTORED_COPY
 from quorumkit.errors import QuorumkitError
 from quorumkit.model.api_keys import read_keys
+from quorumkit.model.device_key import device_keys
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import RECORD_NAME, read_record
-from quorumkit.model.seal import read_seal
+from quorumkit.model.seal import NODE_PLACEHOLDER, read_seal
 from quorumkit.model.spec_file import load_spec
 from quorumkit.platforms.launch import read_launch
 
-_PROGRAMS = ("keys.seal", "engine.binary", "engine.image", "transaction_manager.binary")
+_PROGRAMS = ("keys.seal", "keys.validator", "engine.binary", "engine.image", "transaction_manager.binary")
 _IMAGES = ("compose.image", "kubernetes.image")
 
 
@@ -32,11 +33,17 @@ def programs_of(value: Any, fields: Sequence[str] = _PROGRAMS) -> set[str]:
     return {str(found) for path in fields if (found := field_of(value, path))}
 
 
+def as_used_by(name: str, programs: Iterable[str]) -> set[str]:
+    """Returns the addresses with a node's name in the place of `{node}`."""
+    return {program.replace(NODE_PLACEHOLDER, name) for program in programs}
+
+
 def programs_in(node: Path) -> set[str]:
     """Returns the programs and the key services that a node's files name. Raises QuorumkitError for damaged files."""
     found = programs_of(read_record(node).model_dump()) if (node / RECORD_NAME).exists() else set()
     if seal := read_seal(node):
         found.add(seal.service)
+    found.update(key.address for key in device_keys(node))
     if launch := read_launch(node):
         found |= programs_of(launch.options, ("engine-binary", "tm-binary"))
         if (spec := launch.files(node).get("spec")) and spec.is_file():
@@ -56,7 +63,7 @@ def notes_on(directory: NetworkDirectory, names: Sequence[str]) -> list[str]:
 def _notes_on(directory: NetworkDirectory, name: str) -> Iterator[str]:
     node = directory.node(name)
     settings = (directory.read_spec() if directory.spec.exists() else read_record(node)).model_dump()
-    for program in sorted(programs_in(node) | programs_of(settings, (*_PROGRAMS, *_IMAGES))):
+    for program in sorted(as_used_by(name, programs_in(node) | programs_of(settings, (*_PROGRAMS, *_IMAGES)))):
         yield f"its start will use {program!r}: make sure that this is yours"
     if keys := read_keys(node):
         listed = ", ".join(key.name for key in keys)

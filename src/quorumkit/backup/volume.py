@@ -17,11 +17,12 @@ from quorumkit.backup.contents import (
 )
 from quorumkit.backup.file import DecryptionKeys, Location
 from quorumkit.backup.restore import RestoreResult, restore_network, staged
-from quorumkit.backup.surprises import field_of, programs_in, programs_of
+from quorumkit.backup.surprises import as_used_by, field_of, programs_in, programs_of
 from quorumkit.errors import UsageError
 from quorumkit.membership.founding_marks import mark_of
 from quorumkit.membership.joining import read_invitation
 from quorumkit.membership.store import ExchangeStore
+from quorumkit.model.device_key import device_keys
 from quorumkit.model.directory import (
     NetworkDirectory,
 )
@@ -90,12 +91,13 @@ class Expected:
         }
         if other := next((text for text, differs in differences.items() if differs), None):
             raise UsageError(f"{path}: a backup of {other}", hint="name this node's own folder, or one of its backups")
-        for program in sorted(programs_in(node) - self.programs):
+        for program in sorted(as_used_by(record.name, programs_in(node)) - as_used_by(record.name, self.programs)):
             # Vault is no program, but gets the node's token. Without a spec, there is nothing to compare it with.
             if self.has_spec or not program.startswith("vault:"):
+                field = "keys.validator" if program in (key.address for key in device_keys(node)) else "keys.seal"
                 raise UsageError(
                     f"{path}: the node would use {program!r}, which its settings do not name",
-                    hint="if that is yours, name it in keys.seal, or with --allow (QUORUMKIT_RESTORE_ALLOW)",
+                    hint=f"if that is yours, name it in {field}, or with --allow (QUORUMKIT_RESTORE_ALLOW)",
                 )
 
 

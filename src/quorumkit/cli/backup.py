@@ -191,6 +191,8 @@ def backup(
         made = back_up(network, place_at(to), lock, progress, names=chosen, online=online)
     if made.warning:
         warn(made.warning)
+    for device in made.devices:
+        warn(f"the backup lacks the validator key, which stays in {device}: back that up with the device's own tools")
     if to == "-":
         return
     if as_json:
@@ -206,6 +208,7 @@ def backup(
                 "stopped": made.stopped,
                 "stood_still": made.stood_still,
                 "warning": made.warning,
+                **({"keys_in_devices": made.devices} if made.devices else {}),
             }
         )
         return

@@ -57,13 +57,15 @@ def list_(named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     rows = [
         [
             *(nodes.label(name), key["key"], key["purpose"], duration_words(max(0, time.time() - key["created"]))),
-            *("sealed" if key["sealed"] else "none", key["file"]),
+            *("device" if key.get("device") else "sealed" if key["sealed"] else "none", key["file"]),
         ]
         for name, node in found.answers.items()
         for key in node["keys"]
     ]
     print_table(["NODE", "KEY", "PURPOSE", "AGE", "PROTECTION", "FILE"], rows)
     for name, node in found.answers.items():
+        for device in filter(None, (key.get("device") for key in node["keys"])):
+            print_line(f"{nodes.label(name)}: a validator key stays in {device}; its file only says so")
         if node["service"]:
             version = f"; version of Vault's key: {node['key_version']}" if node.get("key_version") else ""
             offline = node["offline"] or "none"

@@ -56,10 +56,12 @@ from quorumkit.membership.settings import ExchangeSettings
 from quorumkit.membership.state_file import read_part, wait_for_state
 from quorumkit.membership.store import ExchangeStore
 from quorumkit.membership.timeouts import CHAIN_TIMEOUT, SHORT_SYNC_TIMEOUT
+from quorumkit.model.device_key import device_keys
 from quorumkit.model.drift import drift_of
 from quorumkit.model.network import Network, NodeEndpoints, node_name, plan
 from quorumkit.model.node_keys import (
     PublicIdentity,
+    key_message,
     load_identity,
 )
 from quorumkit.model.node_status import NodeStatus
@@ -70,7 +72,7 @@ from quorumkit.model.values import chain_id_too_large
 from quorumkit.node.link import EXCHANGE_SOCKET, LinkProcess, new_socket
 from quorumkit.node.log import ErrorReporter, restart_on_error
 from quorumkit.node.roster import LiveRoster
-from quorumkit.node.sealing import wait_for_seal
+from quorumkit.node.sealing import wait_for_seal, wait_for_service
 from quorumkit.node.seats import SeatReader
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import private_directory, read_json
@@ -186,15 +188,27 @@ class Exchange:
     async def _until_start_again(self) -> None:
         await self._start_again.wait()
 
+    def _identity_on_disk(self) -> PublicIdentity:
+        spec = self._settings.spec
+        return own_identity(
+            self._directory,
+            locked=self._local.store.lock_path.exists(),
+            transaction_manager=spec.transaction_manager is not None,
+            further=spec.further_keys_of(node_name(self._settings.ordinal)),
+        )
+
+    def _proven_identity(self) -> None:
+        """Does all that needs the device of the validator key, which is nothing after the first start."""
+        identity = self._identity_on_disk()
+        if further := self._settings.spec.engine_profile.further_keys:
+            further.prove(self._directory, key_message(identity.enode_key))
+
     async def _run(self) -> None:
         local = self._local
         await wait_for_seal(self._directory, self._settings.spec.keys, self._report_seal)
-        identity = own_identity(
-            self._directory,
-            locked=local.store.lock_path.exists(),
-            transaction_manager=self._settings.spec.transaction_manager is not None,
-            further=self._settings.spec.engine_profile.further_keys,
-        )
+        if device_keys(self._directory) or (self._settings.spec.keys and self._settings.spec.keys.validator):
+            await wait_for_service(self._proven_identity, self._report_seal)
+        identity = self._identity_on_disk()
         if self._returned is not None:
             local.store.write_members(self._returned)
             self._returned = None

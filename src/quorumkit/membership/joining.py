@@ -26,6 +26,7 @@ from quorumkit.membership.shared_settings import spec_before_joining
 from quorumkit.membership.store import MALFORMED, ExchangeStore, Joined, add_members, lock_in
 from quorumkit.membership.timeouts import new_backoff
 from quorumkit.model.link_spec import LinkSpec
+from quorumkit.model.network import node_name
 from quorumkit.model.node_keys import NODEKEY, load_identity
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.model.spec_file import load_spec
@@ -138,7 +139,7 @@ async def _attempt(
         private_directory(directory),
         locked=False,
         transaction_manager=spec.transaction_manager is not None,
-        further=spec.engine_profile.further_keys,
+        further=spec.further_keys_of(node_name(settings.ordinal)),
     )
     own = signed_document(settings, directory, identity, revision=int(time.time() * 1000))
     details = await ask(client, invitation, JoinRequest(document=own.signed))

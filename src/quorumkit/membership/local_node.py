@@ -30,7 +30,6 @@ from quorumkit.membership.messages import (
     VerifiedDocument,
     digest_of,
     fields_of_ports,
-    key_message,
     sign,
     verify_document,
 )
@@ -48,6 +47,7 @@ from quorumkit.model.node_keys import (
     PublicIdentity,
     add_tm_key,
     complete_secrets,
+    key_message,
     load_identity,
 )
 from quorumkit.model.node_record import RECORD_NAME, read_record

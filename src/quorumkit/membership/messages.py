@@ -484,11 +484,6 @@ def fields_of_ports(ports: Mapping[str, int]) -> dict[str, Any]:
     return own | ({"further_ports": further} if further else {})
 
 
-def key_message(enode_key: str) -> bytes:
-    """Returns the message that a node's further keys sign to prove that they belong to its nodekey."""
-    return f"quorumkit further key 1\n{enode_key}".encode()
-
-
 def digest_of(terms: Terms) -> str:
     """Returns the SHA-256 of the terms' canonical text, in hex."""
     return hashlib.sha256(canonical(terms).encode()).hexdigest()

@@ -133,7 +133,7 @@ def copy_keys(old: OpenNetwork, directory: NetworkDirectory, spec: NetworkSpec) 
             continue
         keystore, password = load_keystore(source, node.identity.account)
         secrets = replace(
-            generate_secrets(further=spec.engine_profile.further_keys),
+            generate_secrets(further=spec.further_keys_of(node.name)),
             keystore=keystore,
             password=password.decode(),
             tm_key=load_key_pair(source / TM_PUBLIC_KEY, source / TM_KEY) if node.identity.tm_key else None,

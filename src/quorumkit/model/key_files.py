@@ -32,6 +32,9 @@ INHERITED = "QUORUMKIT_KEY_FILES"
 NODEKEY = Path("data/geth/nodekey")
 _SEALED_NODEKEY = "sealed-nodekey"
 _MARK = "quorumkit_sealed"
+DEVICE_MARK = "quorumkit_device"
+"""Marks a file that only names a key in a device (`device_key.py`). It has no secret, and is never sealed."""
+VALIDATOR_KEYS = "*/config/priv_validator_key*.json"
 _MAX_DEPTH = 3
 """Folders between a node's directory and a key."""
 
@@ -71,7 +74,7 @@ PRIVATE_STATE_KEY = Path("data/private.secret")
 PAYLOADS_KEY = Path("tm/payloads.secret")
 
 KINDS = (
-    KeyKind("validator", "*/config/priv_validator_key*.json", "votes on blocks", _ed25519_key),
+    KeyKind("validator", VALIDATOR_KEYS, "votes on blocks", _ed25519_key),
     KeyKind("peer", "*/config/node_key*.json", "identifies the node in consensus", _ed25519_key),
     KeyKind("node", f"{NODEKEY}*", "identifies the node to its peers", _enode_key),
     KeyKind("account", "data/keystore/*", "signs transactions and votes", _account),
@@ -143,7 +146,7 @@ def write_key(path: Path, content: bytes, write: Callable[..., None] = write_ato
         KeyServiceError: see `read_key`.
     """
     kind = next((kind for kind in KINDS if path.match(kind.pattern)), None)
-    if kind and (seal := _seal_above(path)):
+    if kind and DEVICE_MARK.encode() not in content and (seal := _seal_above(path)):
         content = _sealed(content, kind, seal)
         if path.match(str(NODEKEY)):
             write(path.with_name(_SEALED_NODEKEY), content, mode=SECRET_MODE)

@@ -313,8 +313,16 @@ class ExtraKeys(Protocol):
 
     names: tuple[str, ...]
 
+    def in_device(self, address: str) -> ExtraKeys:
+        """Returns the same keys, except that `make` takes the validator key at that address of a key service."""
+        ...
+
     def make(self) -> NewKeys:
-        """Generates new keys from the operating system's randomness."""
+        """Generates new keys from the operating system's randomness.
+
+        Raises:
+            KeyServiceError: the device fails, or has a key of the wrong kind.
+        """
         ...
 
     def read(self, directory: Path) -> Mapping[str, str]:
@@ -330,6 +338,7 @@ class ExtraKeys(Protocol):
 
         Raises:
             CorruptFileError: see `read`.
+            KeyServiceError: a key's device fails, and has not signed this message before.
         """
         ...
 
@@ -384,6 +393,11 @@ def generate_secrets(
         tm_key=tm_key,
         further=made.files if made else {},
     )
+
+
+def key_message(enode_key: str) -> bytes:
+    """Returns the message that a node's further keys sign to prove that they belong to its nodekey."""
+    return f"quorumkit further key 1\n{enode_key}".encode()
 
 
 def enode_key_of(nodekey: bytes) -> str:

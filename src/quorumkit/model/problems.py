@@ -122,6 +122,15 @@ OF_THE_NODE: Mapping[str, Kind] = {
     "key_service_fails": Kind(
         "the next start could not open the [sealed keys](../how-to/seal-keys.md)", checklist="keys"
     ),
+    "device_fails": Kind(
+        "the [device with its validator key](../how-to/sign-in-an-hsm.md) is away, locked or needs over 2 s, so the "
+        "node does not vote",
+        checklist="keys",
+    ),
+    "device_slow": Kind("that device needs over 0.3 s for a signature", warning=True, checklist="keys"),
+    "key_not_in_device": Kind(
+        "its validator key is on its disk despite `keys.validator`", warning=True, checklist="keys"
+    ),
     "key_token_expires": Kind("its token for the key service expires soon", warning=True, checklist="keys"),
     "backup_failed": Kind("its last [scheduled backup](../how-to/backup.md) failed", checklist="backups"),
     "backup_overdue": Kind("a scheduled backup has not arrived in time", checklist="backups"),

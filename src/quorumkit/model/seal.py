@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from pydantic import AfterValidator, ValidationError
+from pydantic import AfterValidator, Field, ValidationError, model_validator
 
 from quorumkit.errors import CorruptFileError, KeyServiceError, NewerFormatError, UsageError
 from quorumkit.model.recipients import EXAMPLE, NOT_YOURS
@@ -21,7 +21,10 @@ from quorumkit.util.credentials import Credentials, updated
 from quorumkit.util.files import SECRET_MODE, read_json, sync_directory, to_json, write_atomic
 
 SEAL_NAME = "seal.json"
+NODE_PLACEHOLDER = "{node}"
+"""Stands for a node's name in the address of a validator key."""
 _KEY_BYTES = 32
+_IF_SET = Field(exclude_if=lambda value: value is None)
 _RESTORE = "restore it from a backup: without it no sealed key of the node can be read"
 
 
@@ -30,6 +33,12 @@ def checked_service(address: str) -> str:
     from quorumkit.util.key_services import key_service
 
     key_service(address)
+    return address
+
+
+def checked_device(address: str) -> str:
+    """Raises ValueError unless the text is the address of a validator key."""
+    checked_service(address.replace(NODE_PLACEHOLDER, "node1"))
     return address
 
 
@@ -45,12 +54,37 @@ def checked_recipient(text: str) -> str:
 
 
 class KeysSpec(StrictModel):
-    """Seals the keys of each node from its first start on. Only with bft. See docs/how-to/seal-keys.md."""
+    """Protects the keys of each node with a key service. Only with bft. See docs/how-to/seal-keys.md and
+    docs/how-to/sign-in-an-hsm.md."""
 
-    seal: Annotated[str, AfterValidator(checked_service)]
-    """The key service: `vault://HOST/transit/KEY`, `pkcs11:token=…;object=…` or `command:PROGRAM`."""
+    seal: Annotated[str, AfterValidator(checked_service)] | None = None
+    """The key service that seals them from the first start on: `vault://HOST/transit/KEY`, `pkcs11:token=…;object=…` or
+    `command:PROGRAM`."""
     offline: Annotated[str, AfterValidator(checked_recipient)] | None = None
     """The public half of an age key (`age1…`) that opens the node's keys too, if the service's key is lost."""
+    validator: Annotated[Annotated[str, AfterValidator(checked_device)] | None, _IF_SET] = None
+    """The ed25519 key with which a new node votes, and which never leaves its service; written like `seal`. `{node}`
+    stands for the node's name, such as `node1`. An existing node moves there with `keys rotate`."""
+
+    @model_validator(mode="after")
+    def _check_service(self) -> KeysSpec:
+        if not self.seal and (self.offline or not self.validator):
+            raise ValueError("offline needs seal" if self.offline else "needs seal or validator")
+        return self
+
+    @property
+    def services(self) -> list[str]:
+        """The addresses in this section."""
+        return [address for address in (self.seal, self.validator) if address]
+
+    def device_of(self, node: str) -> str | None:
+        """Returns the address of that node's validator key."""
+        return self.validator and self.validator.replace(NODE_PLACEHOLDER, node)
+
+
+def if_sealing(keys: KeysSpec | None) -> KeysSpec | None:
+    """Returns the section if it asks for a seal."""
+    return keys if keys and keys.seal else None
 
 
 class Seal(StrictModel):
@@ -169,6 +203,7 @@ def write_seal(directory: Path, wanted: KeysSpec) -> Seal:
     """
     from quorumkit.util.key_services import key_service
 
+    assert wanted.seal
     present = read_seal(directory)
     if wanted.offline == EXAMPLE != (present and present.offline):
         raise UsageError(f"the offline key: {NOT_YOURS}", hint="create a key pair with age-keygen")

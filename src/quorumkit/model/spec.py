@@ -24,7 +24,8 @@ from quorumkit.model.engine import (
 )
 from quorumkit.model.link_spec import LinkSpec
 from quorumkit.model.membership_spec import MemberSpec
-from quorumkit.model.seal import KeysSpec
+from quorumkit.model.node_keys import ExtraKeys
+from quorumkit.model.seal import NODE_PLACEHOLDER, KeysSpec
 from quorumkit.model.spec_sections import (
     FIRST_HOST,
     ComposeSpec,
@@ -182,7 +183,8 @@ class NetworkSpec(Part):
             engine_problem(self),
             rpc_problem(self.rpc, self.engine_profile),
             access_problem(self.rpc, self.engine_profile),
-            sealing_problem(self) if self.keys else None,
+            sealing_problem(self) if self.keys and self.keys.seal else None,
+            _device_problem(self),
             backup_problem(self),
             gateway_problem(self),
             dashboard_problem(self),
@@ -204,6 +206,11 @@ class NetworkSpec(Part):
     def engine_profile(self) -> EngineProfile:
         """Facts about the client that the nodes run."""
         return engine_profile(self.engine.kind, self.consensus.kind)
+
+    def further_keys_of(self, node: str) -> ExtraKeys | None:
+        """Returns the client's extra keys, which `make` creates where this spec wants them for that node."""
+        further, device = self.engine_profile.further_keys, self.keys and self.keys.device_of(node)
+        return further.in_device(device) if further and device else further
 
     @property
     def is_for_this_machine_alone(self) -> bool:
@@ -433,6 +440,16 @@ def sealing_problem(spec: NetworkSpec) -> str | None:
     if spec.engine_profile.can_lock_accounts:
         return None
     return f"keys: only bft can seal them; with {spec.consensus.kind} the client reads the account's key from the disk"
+
+
+def _device_problem(spec: NetworkSpec) -> str | None:
+    if not (spec.keys and spec.keys.validator):
+        return None
+    if spec.engine_profile.further_keys is None:
+        return f"keys.validator: only with bft; with {spec.consensus.kind} the client signs with a key from the disk"
+    if not spec.member and len(spec.nodes.ordinals) > 1 and NODE_PLACEHOLDER not in spec.keys.validator:
+        return f"keys.validator: each node needs a key of its own, so put {NODE_PLACEHOLDER} into the key's name"
+    return None
 
 
 def backup_problem(spec: NetworkSpec) -> str | None:

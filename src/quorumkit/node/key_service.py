@@ -1,6 +1,7 @@
 """Keeps sealed nodes able to start: asks their key service regularly, renews Vault's token, and takes new credentials.
 
 A running node does not need its service, so a fault would otherwise show only at the next start, on all nodes at once.
+The same checks probe the device of a validator key, which an idle chain would not show to be broken.
 """
 
 from __future__ import annotations
@@ -14,9 +15,11 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
-from quorumkit.errors import KeyServiceError, QuorumkitError
+from quorumkit.errors import CorruptFileError, KeyServiceError, QuorumkitError
+from quorumkit.model.device_key import DeviceKey, device_keys
+from quorumkit.model.health import label_of
 from quorumkit.model.problems import Problem
 from quorumkit.model.seal import give_credentials, is_open, own_credentials, read_seal, unwrap, using_credentials
 from quorumkit.node.control import Methods
@@ -29,10 +32,16 @@ from quorumkit.util.tasks import wait_for_event
 
 _PAUSE, _PAUSE_AFTER_FAILURE = 60.0, 10.0
 """Seconds between two checks."""
+_DEVICE_PAUSE = 10.0
+"""Seconds between two probes of a validator key's device."""
+_SLOW, _SLOW_TRIES = 0.3, 3
+"""Seconds for a signature from which blocks are slower, and how many in a row must take so long."""
 _NOTICE = 7 * 86400
 """Seconds before a token's end from which the node warns."""
 _PATIENCE = 5.0
 """Seconds for which a command waits for a check. The check continues after that."""
+
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -64,6 +73,7 @@ class KeyServiceWatch:
                 self._wake[node].set()
 
         node.processes_changed.append(begin)
+        node.keys_changed = self._wake[node].set
         self._attached.put_nowait(node)
 
     def methods(self, node_of: Callable[[str], Node]) -> Methods:
@@ -104,7 +114,7 @@ class KeyServiceWatch:
         if outlook.problem and outlook.problem != self._outlooks[node].problem:
             node.log("WARN", f"{node.status.name}: {outlook.problem}")
         self._outlooks[node] = outlook
-        node.problems.set("key service", [outlook.problem] if outlook.problem else [])
+        node.problems.set("key service", filter(None, [outlook.problem, _key_outside_device(node)]))
 
     async def _offer(self, offered: Credentials, nodes: list[Node]) -> None:
         task = asyncio.create_task(self._take_if_needed(offered, nodes))
@@ -130,7 +140,58 @@ class KeyServiceWatch:
             self._wake[node].set()  # the pause may have changed
 
 
+def with_offered(offered: Credentials, work: Callable[[], _T]) -> _T:
+    """Does work that needs a new service. Takes a command's credentials if the node's own fail and these do not."""
+    try:
+        return work()
+    except KeyServiceError:
+        if not offered:
+            raise
+    with using_credentials(updated(own_credentials(), offered)):
+        result = work()
+    give_credentials(offered)
+    return result
+
+
+def _key_outside_device(node: Node) -> Problem | None:
+    with contextlib.suppress(QuorumkitError):
+        wanted = node.wanted_seal and node.wanted_seal.device_of(node.record.name)
+        if wanted and not device_keys(node.directory):
+            remedy = f"run `quorumkit keys rotate {label_of(node.status)} --key validator`, or remove keys.validator"
+            return Problem("key_not_in_device", f"its validator key is on its disk, and not in {wanted}", remedy)
+    return None
+
+
 def _look_ahead(directory: Path, credentials: Credentials, remedy: str) -> _Outlook:
+    """Checks all services of a node, and returns the worst problem."""
+    found = [_try_seal(directory, credentials, remedy)]
+    with contextlib.suppress(CorruptFileError):  # the probe of the node's files reports it
+        found += [_try_device(key, credentials, remedy) for key in device_keys(directory)]
+    problems = [each.problem for each in found if each.problem]
+    pause = min((each.pause for each in found if each.pause is not None), default=None)
+    return _Outlook(min(problems, key=lambda problem: problem.warning, default=None), pause)
+
+
+def _try_device(key: DeviceKey, credentials: Credentials, remedy: str) -> _Outlook:
+    def is_slow() -> bool:
+        began = time.monotonic()
+        key.probe()
+        return time.monotonic() - began > _SLOW
+
+    try:
+        with using_credentials(credentials):
+            is_always_slow = all(is_slow() for _ in range(_SLOW_TRIES))
+    except KeyServiceError as error:
+        advice = [error.hint, "the node votes again by itself once the device signs", remedy]
+        text = f"its validator key in {key.address} cannot sign: {error.message}"
+        return _Outlook(Problem("device_fails", text, "; ".join(filter(None, advice))), _PAUSE_AFTER_FAILURE)
+    token = _renew_token(key.address, credentials, remedy, "it cannot vote after that")
+    text = f"its validator key in {key.address} needs over {_SLOW:g} s for a signature, which slows blocks"
+    slow = Problem("device_slow", text, "check the device's load, and the way to it") if is_always_slow else None
+    return _Outlook(token.problem or slow, min(token.pause or _DEVICE_PAUSE, _DEVICE_PAUSE))
+
+
+def _try_seal(directory: Path, credentials: Credentials, remedy: str) -> _Outlook:
     """Does what a node's next start would do. A node that has not opened its seal yet reports the reason itself."""
     try:
         if (seal := read_seal(directory)) is None or not is_open(seal):
@@ -141,23 +202,27 @@ def _look_ahead(directory: Path, credentials: Credentials, remedy: str) -> _Outl
         advice = [error.hint, remedy if isinstance(error, KeyServiceError) else None]
         text = f"its next start would fail, as it cannot open its keys: {error.message}"
         return _Outlook(Problem(SERVICE_FAILS, text, "; ".join(filter(None, advice))), _PAUSE_AFTER_FAILURE)
+    return _renew_token(seal.service, credentials, remedy, "its next start after that would fail")
+
+
+def _renew_token(address: str, credentials: Credentials, remedy: str, effect: str) -> _Outlook:
     try:
-        lease = service.renew(credentials) if isinstance(service := key_service(seal.service), Vault) else None
+        lease = service.renew(credentials) if isinstance(service := key_service(address), Vault) else None
     except KeyServiceError as error:
         text = f"its token for Vault may expire, as it cannot be renewed: {error.message}"
         return _Outlook(Problem(TOKEN_EXPIRES, text, error.hint or ""), _PAUSE_AFTER_FAILURE)
     if lease is None:
         return _Outlook(None, _PAUSE)
-    return _Outlook(_expiry(lease, credentials, remedy), min(_PAUSE, max(lease.left / 4, 0.5)))
+    return _Outlook(_expiry(lease, credentials, remedy, effect), min(_PAUSE, max(lease.left / 4, 0.5)))
 
 
-def _expiry(lease: Lease, credentials: Credentials, remedy: str) -> Problem | None:
+def _expiry(lease: Lease, credentials: Credentials, remedy: str, effect: str) -> Problem | None:
     # An agent may replace the token in a file, which it does late in the token's life.
     notice = _NOTICE if credentials.get("VAULT_TOKEN") else min(_NOTICE, lease.whole / 4)
     if not lease.is_final or lease.left > notice:
         return None
     day = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(time.time() + lease.left))
-    text = f"its token for Vault expires at {day}, and its next start after that would fail"
+    text = f"its token for Vault expires at {day}, and {effect}"
     return Problem(TOKEN_EXPIRES, text, f"create a periodic token, which the node renews; {remedy}")
 
 

@@ -80,6 +80,8 @@ class Node:
         self.roster = LiveRoster(self.status, self.problems)
         self.processes_changed: list[Callable[[], None]] = []
         """Called when one of the node's processes starts or ends."""
+        self.keys_changed: Callable[[], None] = lambda: None
+        """To be called when the node has got a further key."""
         self.network = ""
         """Name of the node's network, once known."""
         self.further_names: frozenset[str] = frozenset()

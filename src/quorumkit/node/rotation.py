@@ -13,12 +13,14 @@ import json
 import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, get_args
 
 from quorumkit.engines.base import RulesKeeper, driver_of
-from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError
+from quorumkit.errors import CorruptFileError, KeyServiceError, NodeError, QuorumkitError
 from quorumkit.ethereum.keystores import keystore_files
+from quorumkit.model.device_key import device_keys
 from quorumkit.model.engine import engine_module, engine_package
 from quorumkit.model.key_files import read_key, write_key
 from quorumkit.model.node_keys import (
@@ -33,8 +35,10 @@ from quorumkit.model.node_keys import (
     tm_key_files,
 )
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord, read_record, record_bytes
-from quorumkit.model.rotation import KeyKind, Rotation
+from quorumkit.model.rotation import IN_FILE, VALIDATOR_CHANGES, KeyKind, Rotation
 from quorumkit.model.tm_keys import former_key_name, generate_key_pair
+from quorumkit.node.key_service import with_offered
+from quorumkit.util.credentials import Credentials
 from quorumkit.util.files import read_json, sync_directory, to_json, write_atomic
 
 if TYPE_CHECKING:
@@ -60,8 +64,12 @@ class EngineRotation(Protocol):
         """Returns the client's own key files that change with that key."""
         ...
 
-    def make(self, key: KeyKind) -> NewKeys:
-        """Generates the content of these files."""
+    def make(self, key: KeyKind, device: str | None = None) -> NewKeys:
+        """Generates the content of these files. `device` is the address of the new validator key."""
+        ...
+
+    def store_proofs(self, directory: Path, new: PublicIdentity) -> None:
+        """Has a device prove now that its key belongs to the new identity, as it may be away during the switch."""
         ...
 
     async def is_due(self, directory: Path, old: PublicIdentity, new: PublicIdentity) -> bool:
@@ -88,17 +96,46 @@ def read_rotation(directory: Path) -> Rotation | None:
         raise CorruptFileError(f"{path}: not the state of a key rotation", hint=hint) from None
 
 
-def prepare(directory: Path, key: KeyKind, *, stolen: bool) -> Rotation:
+def new_engine_keys(directory: Path, key: KeyKind, place: str | None) -> tuple[NewKeys, str | None]:
+    """Returns the client's new keys without storing them, and the device of a new validator key. That is `place`, or
+    else the device of the present key, or else that of the spec.
+
+    Raises:
+        KeyServiceError: the device fails, or its key is of the wrong kind.
+        NodeError: the key in the device is not a new one; or the engine cannot change keys.
+    """
+    record, device = read_record(directory), None
+    if key in VALIDATOR_CHANGES and place != IN_FILE:
+        present = (each.address for each in device_keys(directory) if each.public.hex() in _keys_of(record.identity))
+        device = place or next(present, None) or (record.keys.device_of(record.name) if record.keys else None)
+    made = _engine(record).make(key, device)
+    taken = {*_keys_of(record.identity), *(each for peer in record.peers for each in peer.further_keys.values())}
+    for kind in VALIDATOR_CHANGES:
+        with contextlib.suppress(OSError, KeyError, TypeError, ValueError):
+            taken |= _keys_of(Rotation.from_json(json.loads((directory / _FINISHED.format(kind)).read_bytes())).old)
+    if not taken.isdisjoint(made.public.values()):
+        raise NodeError(
+            f"the key in {device} is not new: this node or another one has used it",
+            hint="create a key there and name it with --with, or rotate it in Vault; `--with file` leaves the device",
+        )
+    return made, device
+
+
+def _keys_of(identity: PublicIdentity) -> set[str]:
+    return {*identity.further_keys.values()}
+
+
+def prepare(directory: Path, key: KeyKind, *, stolen: bool, place: str | None = None) -> Rotation:
     """Creates a new key beside the old one. Returns an unfinished rotation of that key instead, if there is one.
 
     Raises:
-        NodeError: see `Rotation.check_continues`; or the engine cannot change keys.
+        NodeError: see `Rotation.check_continues` and `new_engine_keys`.
     """
     if rotation := read_rotation(directory):
-        rotation.check_continues(key, stolen=stolen)
+        rotation.check_continues(key, stolen=stolen, place=place)
         return rotation
     record = read_record(directory)
-    made, old = _engine(record).make(key), record.identity
+    (made, device), old = new_engine_keys(directory, key, place), record.identity
     files = {_next(path): content for path, content in made.files.items()}
     new = replace(old, further_keys={**old.further_keys, **made.public})
     secrets = generate_secrets(password=read_key(directory / PASSWORD).strip().decode())
@@ -115,7 +152,13 @@ def prepare(directory: Path, key: KeyKind, *, stolen: bool) -> Rotation:
     for path, content in files.items():
         write_key(directory / path, content)
         sync_directory((directory / path).parent)  # before anybody votes for the key
-    return _store(directory, Rotation(key, stolen, old, new))
+    try:
+        _engine(record).store_proofs(directory, new)
+    except KeyServiceError:
+        for path in files:
+            (directory / path).unlink()
+        raise
+    return _store(directory, Rotation(key, stolen, old, new, device=device))
 
 
 def switch_files(directory: Path, rotation: Rotation) -> Rotation:
@@ -217,10 +260,14 @@ class KeyRotation:
             found = just_finished(node_of(name).directory, key) if key in get_args(KeyKind) else None
             return found and found.to_json()
 
-        async def prepare_keys(name: str, key: KeyKind, stolen: bool) -> Any:
+        async def check_device(name: str, key: KeyKind, place: str | None, offered: Credentials) -> str | None:
+            trial = partial(new_engine_keys, node_of(name).directory, key, place)
+            return (await asyncio.to_thread(with_offered, offered, trial))[1]
+
+        async def prepare_keys(name: str, key: KeyKind, stolen: bool, place: str | None = None) -> Any:
             node = node_of(name)
             async with self._lock:
-                return (await self._prepare(node, key, stolen=stolen)).to_json()
+                return (await self._prepare(node, key, place, stolen=stolen)).to_json()
 
         async def switch_keys(name: str) -> None:
             await asyncio.shield(self._switch(node_of(name)))  # even if the caller disconnects
@@ -243,6 +290,7 @@ class KeyRotation:
             "node_has_exchange": lambda name: self.exchange is not None,
             "node_rotation": rotation,
             "node_finished_rotation": finished_rotation,
+            "node_check_device": check_device,
             "node_prepare_keys": prepare_keys,
             "node_switch_keys": switch_keys,
             "node_move_ether": move_ether,
@@ -259,9 +307,9 @@ class KeyRotation:
             if not self._waiting:
                 self._has_work.clear()
 
-    async def _prepare(self, node: Node, key: KeyKind, *, stolen: bool) -> Rotation:
+    async def _prepare(self, node: Node, key: KeyKind, place: str | None, *, stolen: bool) -> Rotation:
         before = read_rotation(node.directory)
-        rotation = await asyncio.to_thread(prepare, node.directory, key, stolen=stolen)
+        rotation = await asyncio.to_thread(prepare, node.directory, key, stolen=stolen, place=place)
         try:
             if rotation.stage == "prepared":
                 await self._tell_exchange("node_announce_keys", node.status.name, asdict(rotation.new), rotation.stolen)
@@ -270,6 +318,7 @@ class KeyRotation:
                 forget(node.directory)
             raise
         self._watch(node, rotation)
+        node.keys_changed()
         return rotation
 
     def _watch(self, node: Node, rotation: Rotation | None) -> None:

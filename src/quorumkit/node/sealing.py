@@ -19,6 +19,7 @@ from typing import Any
 from quorumkit.engines.process_spec import KeyFile
 from quorumkit.errors import KeyServiceError, NodeError, UsageError
 from quorumkit.ethereum.keystores import opens
+from quorumkit.model.device_key import device_key
 from quorumkit.model.key_files import (
     INHERITED,
     PAYLOADS_KEY,
@@ -34,6 +35,7 @@ from quorumkit.model.seal import (
     SEAL_NAME,
     KeysSpec,
     data_key,
+    if_sealing,
     open_offline,
     own_credentials,
     read_seal,
@@ -65,6 +67,7 @@ def seal_node(directory: Path, wanted: KeysSpec | None, *, rewrap: bool = False)
         CorruptFileError: the seal is damaged.
         NodeError: this machine cannot start a sealed node; nothing has changed.
     """
+    wanted = if_sealing(wanted)
     if wanted is None and not (directory / SEAL_NAME).exists():
         return
     with _alone_in(private_directory(directory)):
@@ -81,6 +84,8 @@ def seal_node(directory: Path, wanted: KeysSpec | None, *, rewrap: bool = False)
         data_key(seal)
         for kind, path in key_files(directory):
             remove_abandoned(path)  # a killed write may have left the key in the clear
+            if device_key(path):
+                continue
             if not is_sealed(path) and (kind.name != "account" or _is_own_keystore(directory, path)):
                 _replace(path, write_key)
         if (directory / PAYLOADS_KEY.parent).is_dir():
@@ -104,7 +109,7 @@ def unseal_node(directory: Path) -> None:
         guard_nodekey(directory)
 
 
-def _has_settings(service: str, offline: str | None, wanted: KeysSpec) -> bool:
+def _has_settings(service: str | None, offline: str | None, wanted: KeysSpec) -> bool:
     return service == wanted.seal and wanted.offline in (None, offline)
 
 
@@ -144,18 +149,28 @@ async def wait_for_seal(
 ) -> bool:
     """Repeats `seal_node` until the key service answers, and reports each new reason why it does not. Returns False if
     `pause` does so."""
+    if if_sealing(wanted) or (directory / SEAL_NAME).exists():
+        return await wait_for_service(lambda: seal_node(directory, wanted), report, pause)
+    return True
+
+
+async def wait_for_service(
+    work: Callable[[], object],
+    report: Callable[[str], None],
+    pause: Callable[[float], Awaitable[bool | None]] = asyncio.sleep,
+) -> bool:
+    """Repeats work in a thread until it raises no KeyServiceError. See `wait_for_seal`."""
     backoff, reported = Backoff(_FIRST_RETRY, _LAST_RETRY), ""
-    while wanted or (directory / SEAL_NAME).exists():
+    while True:
         try:
-            await asyncio.to_thread(seal_node, directory, wanted)
-            break
+            await asyncio.to_thread(work)
+            return True
         except KeyServiceError as error:
             text = f"{WAITING}: {error.message}{f' ({error.hint})' if error.hint else ''}"
             if text != reported:
                 report(reported := text)
         if await pause(backoff.next()) is False:
             return False
-    return True
 
 
 # What `quorumkit keys` asks of a node: in its node program, or in the command's own process if that does not run.
@@ -177,7 +192,7 @@ def manage_keys(directory: Path, configured: KeysSpec | None, request: Mapping[s
         KeyServiceError, CorruptFileError: see `seal_node`.
     """
     with using_credentials(updated(own_credentials(), request.get("credentials") or {})):
-        _carry_out(directory, configured, request)
+        _carry_out(directory, if_sealing(configured), request)
     return describe_keys(directory)
 
 
@@ -212,6 +227,7 @@ def describe_keys(directory: Path) -> dict[str, Any]:
             "purpose": kind.purpose,
             "created": path.stat().st_mtime,
             "sealed": is_sealed(path),
+            "device": device.address if (device := device_key(path)) else None,
         }
         for kind, path in key_files(directory)
     ]

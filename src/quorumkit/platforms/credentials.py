@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from quorumkit.errors import KeyServiceError, NotRunningError, QuorumkitError, RpcError
+from quorumkit.model.device_key import device_keys
 from quorumkit.model.seal import own_credentials, read_seal
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.node_program import NodeProgram
@@ -17,7 +18,7 @@ from quorumkit.util.commands import without_secrets
 async def pass_credentials(
     spec: NetworkSpec, nodes: Sequence[Path], programs: Sequence[NodeProgram], *, is_up: bool = False
 ) -> None:
-    """Offers this command's credentials to the programs of sealed nodes, which take them if their own ones fail.
+    """Offers this command's credentials to the programs of nodes with a key service, which take them if needed.
 
     Raises:
         KeyServiceError: a token refuses the PIN, and the command `is_up`. Others, such as a backup, must start a node
@@ -60,9 +61,10 @@ async def try_pin(spec: NetworkSpec, nodes: Sequence[Path], new_service: str | N
 
 
 def _services(spec: NetworkSpec, nodes: Sequence[Path]) -> set[str]:
-    found = {spec.keys.seal} if spec.keys else set()
+    found = {*spec.keys.services} if spec.keys else set()
     for node in nodes:
         with contextlib.suppress(QuorumkitError, OSError):  # the node reports a seal that it cannot read
             if seal := read_seal(node):
                 found.add(seal.service)
+            found.update(key.address for key in device_keys(node))
     return found

@@ -1,8 +1,9 @@
-"""Services that wrap a small secret with a key that never leaves them: Vault, a PKCS#11 token, or any program."""
+"""Services that wrap a small secret, or sign, with a key that never leaves them: Vault, a PKCS#11 token, a program."""
 
 from __future__ import annotations
 
 import base64
+import binascii
 import contextlib
 import json
 import os
@@ -14,7 +15,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 from urllib.parse import parse_qsl, unquote, unquote_to_bytes, urlsplit
 
 from quorumkit.errors import KeyServiceError
@@ -26,7 +27,7 @@ TIMEOUT = 20.0
 
 
 class KeyService(Protocol):
-    """A service with one key. Both methods block, and raise KeyServiceError."""
+    """A service with one key. All methods block, and raise KeyServiceError."""
 
     def wrap(self, secret: bytes, credentials: Credentials) -> str:
         """Encrypts a secret."""
@@ -34,6 +35,14 @@ class KeyService(Protocol):
 
     def unwrap(self, wrapped: str, credentials: Credentials) -> bytes:
         """Decrypts a result of `wrap`."""
+        ...
+
+    def public_key(self, credentials: Credentials) -> tuple[bytes, int | None]:
+        """Returns the public half of an ed25519 key, and its newest version if the service has versions."""
+        ...
+
+    def sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
+        """Signs with that version of an ed25519 key."""
         ...
 
 
@@ -84,6 +93,8 @@ _LOOPBACK = re.compile(r"localhost|127(\.\d+){3}|::1")
 _MAX_RESPONSE = 1 << 20
 _RENEW_BELOW = 2 / 3
 """The share of a token's lifetime below which it is renewed."""
+_signing_tokens: dict[str, str] = {}
+"""The token of the last login with a role, by key. A login for each vote would be slow."""
 
 
 @dataclass(frozen=True)
@@ -121,6 +132,35 @@ class Vault:
     def unwrap(self, wrapped: str, credentials: Credentials) -> bytes:
         return base64.b64decode(self._transit("decrypt", {"ciphertext": wrapped}, "plaintext", credentials))
 
+    def public_key(self, credentials: Credentials) -> tuple[bytes, int | None]:
+        with self._expecting_fields(), self._token(credentials) as token:
+            found = self._request(f"{self.mount}/keys/{self.key}", None, credentials, token)["data"]
+            if found["type"] != "ed25519" or found["derived"]:
+                kind = f"{'derived ' if found['derived'] else ''}{found['type']}"
+                raise KeyServiceError(f"Vault's key {self.key} has the type {kind}, and a validator needs ed25519")
+            version = found["latest_version"]
+            return base64.b64decode(found["keys"][str(version)]["public_key"]), version
+
+    def sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
+        def signed_with(token: str) -> bytes:
+            body = {"input": _encoded(message), "key_version": version}
+            found = self._request(f"{self.mount}/sign/{self.key}", body, credentials, token)["data"]["signature"]
+            return base64.b64decode(str(found).rpartition(":")[2])
+
+        with self._expecting_fields():
+            if not self.options.get("role"):
+                return signed_with(self._given_token(credentials))
+            with contextlib.suppress(KeyError, KeyServiceError):  # there is no token yet, or it has expired
+                return signed_with(_signing_tokens[repr(self)])
+            token = self._log_in(credentials)
+            try:
+                signature = signed_with(token)
+            except KeyServiceError:
+                self._revoke(token, credentials)
+                raise
+            _signing_tokens[repr(self)] = token
+            return signature
+
     def renew(self, credentials: Credentials) -> Lease | None:
         """Renews the token if that is due, and returns its lifetime. Returns None for a token that never expires, and
         with a role, for which each request logs in anew."""
@@ -144,22 +184,28 @@ class Vault:
     def _expecting_fields(self) -> Iterator[None]:
         try:
             yield
-        except (LookupError, TypeError):
+        except (LookupError, TypeError, binascii.Error):
             raise KeyServiceError(f"{self.host}:{self.port} does not answer as Vault does") from None
 
     @contextlib.contextmanager
     def _token(self, credentials: Credentials) -> Iterator[str]:
-        if not (role := self.options.get("role")):
+        if not self.options.get("role"):
             yield self._given_token(credentials)
             return
-        body = {"role": role, "jwt": _file_text(_POD_TOKEN, "the service account's token")}
-        login = f"auth/{self.options.get('auth', 'kubernetes')}/login"
-        token = str(self._request(login, body, credentials, None)["auth"]["client_token"])
+        token = self._log_in(credentials)
         try:
             yield token
         finally:
-            with contextlib.suppress(KeyServiceError):  # Vault would otherwise keep each token until it expires
-                self._request("auth/token/revoke-self", {}, credentials, token)
+            self._revoke(token, credentials)
+
+    def _log_in(self, credentials: Credentials) -> str:
+        body = {"role": self.options["role"], "jwt": _file_text(_POD_TOKEN, "the service account's token")}
+        login = f"auth/{self.options.get('auth', 'kubernetes')}/login"
+        return str(self._request(login, body, credentials, None)["auth"]["client_token"])
+
+    def _revoke(self, token: str, credentials: Credentials) -> None:
+        with contextlib.suppress(KeyServiceError):  # Vault would otherwise keep each token until it expires
+            self._request("auth/token/revoke-self", {}, credentials, token)
 
     def _given_token(self, credentials: Credentials) -> str:
         token = credentials.get("VAULT_TOKEN", "").strip()
@@ -223,6 +269,9 @@ _TOKEN_LOCK = threading.Lock()
 """A login holds for all sessions of a process, so one request runs at a time."""
 _WRONG_PINS: set[tuple[str, str]] = set()
 """Tokens and the PINs that they have refused. A token locks itself after a few wrong PINs, so none is tried twice."""
+_sessions: dict[tuple[str, str, str], Any] = {}
+"""The session that is logged in, by library, token and PIN. Only that of a signature stays open, for the next one."""
+_ED25519_BYTES = 32
 
 unattended = threading.Event()
 """Set in a node program, which does not log in to a token after a failed login: all nodes may have the wrong PIN."""
@@ -248,8 +297,8 @@ class WrongPinError(KeyServiceError):
 
 @dataclass(frozen=True)
 class Token:
-    """`pkcs11:token=LABEL;object=LABEL`, an AES key, optionally with `?module-path=LIBRARY&pin-source=FILE`. The other
-    attributes of RFC 7512 can select the token, and `id` the key."""
+    """`pkcs11:token=LABEL;object=LABEL`, an AES key or an ed25519 key pair, optionally with
+    `?module-path=LIBRARY&pin-source=FILE`. The other attributes of RFC 7512 can select the token, and `id` the key."""
 
     selectors: Mapping[str, str]
     label: str | None
@@ -298,6 +347,27 @@ class Token:
             )
             return bytes(temporary[Attribute.VALUE])
 
+    def public_key(self, credentials: Credentials) -> tuple[bytes, int | None]:
+        with self._session(credentials) as session:
+            from pkcs11 import Attribute, NoSuchKey
+
+            point = bytes(self._only_key(session, "PUBLIC_KEY")[Attribute.EC_POINT])
+            if point[:-_ED25519_BYTES] not in (b"", bytes([4, _ED25519_BYTES])):  # bare, or an octet string of DER
+                raise NoSuchKey("its curve is not ed25519")
+            return point[-_ED25519_BYTES:], None
+
+    def sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
+        def attempt() -> bytes:
+            with self._session(credentials, stays_open=True) as session:
+                from pkcs11 import Mechanism
+
+                return bytes(self._only_key(session, "PRIVATE_KEY").sign(message, mechanism=Mechanism.EDDSA))
+
+        if _sessions:
+            with contextlib.suppress(KeyServiceError):  # the token may have ended the session
+                return attempt()
+        return attempt()
+
     def log_in(self, credentials: Credentials) -> None:
         """Tries the PIN, if the token can be reached from here. A success lets node programs log in again.
 
@@ -321,7 +391,13 @@ class Token:
 
     @contextlib.contextmanager
     def _key(self, credentials: Credentials) -> Iterator[Any]:
-        """Logs in, and yields the key. Turns the library's errors, also inside the block, into KeyServiceError."""
+        """Logs in, and yields the AES key."""
+        with self._session(credentials) as session:
+            yield self._only_key(session, "SECRET_KEY")
+
+    @contextlib.contextmanager
+    def _session(self, credentials: Credentials, *, stays_open: bool = False) -> Iterator[Any]:
+        """Logs in. Turns the library's errors, also inside the block, into KeyServiceError."""
         try:
             import pkcs11
         except ImportError:
@@ -340,26 +416,35 @@ class Token:
             library = None
             try:
                 if (self._name, pin) not in _WRONG_PINS:
-                    library = pkcs11.lib(module)
-                    with self._token(library).open(user_pin=pin) as session:
-                        yield self._only_key(session)
-                        return
+                    library, login = pkcs11.lib(module), (module, self._name, pin)
+                    if not (stays_open and login in _sessions):
+                        _log_out()
+                        _sessions[login] = self._token(library).open(user_pin=pin)
+                    try:
+                        yield _sessions[login]
+                    finally:
+                        if not stays_open:
+                            _log_out()
+                    return
             except (pkcs11.PinIncorrect, pkcs11.PinLenRange, pkcs11.PinInvalid):
                 _WRONG_PINS.add((self._name, pin))
             except (pkcs11.PKCS11Error, RuntimeError, OSError) as error:
+                _log_out()
                 if library is not None:
                     library.finalize()  # so that the next attempt sees a token that was attached meanwhile
                 reason, key = one_line(str(error) or type(error).__name__), self.label or (self.id or b"").hex()
                 raise KeyServiceError(f"the token {self._name}, key {key}: {reason}") from None
         raise WrongPinError(f"the token {self._name} refuses the PIN", hint="this PIN is not tried again")
 
-    def _only_key(self, session: Any) -> Any:
-        from pkcs11 import Attribute, KeyType, NoSuchKey
+    def _only_key(self, session: Any, kind: Literal["SECRET_KEY", "PUBLIC_KEY", "PRIVATE_KEY"]) -> Any:
+        from pkcs11 import Attribute, KeyType, NoSuchKey, ObjectClass
 
-        wanted = {Attribute.KEY_TYPE: KeyType.AES, Attribute.LABEL: self.label, Attribute.ID: self.id}
+        key_type, name = (KeyType.AES, "AES") if kind == "SECRET_KEY" else (KeyType.EC_EDWARDS, "ed25519")
+        wanted: dict[Any, Any] = {Attribute.CLASS: ObjectClass[kind], Attribute.KEY_TYPE: key_type}
+        wanted |= {Attribute.LABEL: self.label, Attribute.ID: self.id}
         found = [*session.get_objects({name: value for name, value in wanted.items() if value is not None})]
         if len(found) != 1:
-            raise NoSuchKey(f"{len(found) or 'no'} AES keys match the address")
+            raise NoSuchKey(f"{len(found) or 'no'} {name} keys match the address")
         return found[0]
 
     def _token(self, library: Any) -> Any:
@@ -382,13 +467,26 @@ class Token:
         return found[0]
 
 
+def _log_out() -> None:
+    from pkcs11 import PKCS11Error
+
+    while _sessions:
+        with contextlib.suppress(PKCS11Error):  # the token is gone
+            _sessions.popitem()[1].close()
+
+
 # Any other service.
+
+
+_ED25519_IN_DER = bytes.fromhex("302a300506032b6570032100")
+"""The start of a public key as OpenSSL and the clouds' services return it (RFC 8410)."""
 
 
 @dataclass(frozen=True)
 class Program:
     """`command:PROGRAM [ARGUMENT…]`. With `wrap` as its last argument, the program reads the secret in base64 from
-    standard input, and prints any text. With `unwrap` it reads that text, and prints the secret in base64."""
+    standard input, and prints any text. With `unwrap` it reads that text, and prints the secret in base64. With
+    `public-key` it prints an ed25519 key, and with `sign` it reads a message and prints its signature, in base64."""
 
     words: tuple[str, ...]
 
@@ -405,10 +503,21 @@ class Program:
         return self._run("wrap", _encoded(secret), credentials)
 
     def unwrap(self, wrapped: str, credentials: Credentials) -> bytes:
+        return self._bytes_from("unwrap", wrapped, credentials)
+
+    def public_key(self, credentials: Credentials) -> tuple[bytes, int | None]:
+        if len(key := self._bytes_from("public-key", "", credentials).removeprefix(_ED25519_IN_DER)) != _ED25519_BYTES:
+            raise KeyServiceError(f"{self.words[0]} public-key did not print an ed25519 key")
+        return key, None
+
+    def sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
+        return self._bytes_from("sign", _encoded(message), credentials)
+
+    def _bytes_from(self, action: str, line: str, credentials: Credentials) -> bytes:
         try:
-            return base64.b64decode("".join(self._run("unwrap", wrapped, credentials).split()), validate=True)
+            return base64.b64decode("".join(self._run(action, line, credentials).split()), validate=True)
         except ValueError:
-            raise KeyServiceError(f"{self.words[0]} unwrap did not print base64") from None
+            raise KeyServiceError(f"{self.words[0]} {action} did not print base64") from None
 
     def _run(self, action: str, line: str, credentials: Credentials) -> str:
         what = f"{self.words[0]} {action}"

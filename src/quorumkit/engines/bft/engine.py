@@ -15,8 +15,8 @@ from quorumkit.engines.bft.bridge.block_size import check_time
 from quorumkit.engines.bft.catch_up import buffer_flags
 from quorumkit.engines.bft.client_arguments import pool_limit, uses_geth_log_index
 from quorumkit.engines.bft.fork_time import fork_flags
-from quorumkit.engines.bft.keys import KEYS, LAST_HEIGHT, NODE_KEY, SIGNED, VALIDATOR_KEY, signing_state
-from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC, IDLE, NO_KEYS, RPC_SOCKET, SIGNER_SOCKET
+from quorumkit.engines.bft.keys import KEYS, LAST_HEIGHT, NODE_KEY, SIGNED, VALIDATOR_KEY, is_in_device, signing_state
+from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC, IDLE, NO_KEYS, RPC_SOCKET, SIGNER_SOCKET, VOTES_SOCKET
 from quorumkit.engines.bft.peers import LIGHT_PORT, PORT
 from quorumkit.engines.bft.validators.validator_contract import MAX_VALIDATORS
 from quorumkit.engines.bft.versions.version_files import note_rejection, read_versions
@@ -403,6 +403,8 @@ def node_processes(
             title="choice of CometBFT",
         ),
         TaskSpec(name="bridge", run=_task(".bridge.service"), title="bridge", after=(record.engine.kind,)),
+        # Starts right before CometBFT, as the tasks before it may change the record of the last vote.
+        TaskSpec(name="votes", run=_task(".device.vote_signer"), title="signer of votes", after=("bridge",)),
         ProcessSpec(
             name=COMETBFT,
             title="CometBFT",
@@ -412,15 +414,15 @@ def node_processes(
                 KeyFile(str(VALIDATOR_KEY), variable="CMT_PRIV_VALIDATOR_KEY_FILE"),
             ),
             stored_program=partial(_chosen_cometbft, binary),
-            stored_arguments=_home_flags,
+            stored_arguments=_cometbft_flags,
             on_line=note_rejection,
-            after=("bridge",),
+            after=("bridge", "votes"),
             ready=HttpReadinessProbe(RPC_SOCKET, "/health"),
             liveness=LivenessProbe(RPC_SOCKET, "health", is_http=True),
             log_prefix="CometBFT: ",
             exit_reason=_exit_reason,
             is_hang_message=lambda line: _CONSENSUS_STOPPED.search(line) is not None,
-            unlink_first=(RPC_SOCKET,),
+            unlink_first=(RPC_SOCKET, VOTES_SOCKET),
         ),
         TaskSpec(
             name="rules",
@@ -449,10 +451,11 @@ def _chosen_cometbft(binary: Binary, directory: Path) -> Path | None:
     return binary.cometbft[versions.cometbft].path if versions else None
 
 
-def _home_flags(directory: Path) -> list[str]:
+def _cometbft_flags(directory: Path) -> list[str]:
     from quorumkit.engines.bft.recovered_chain import home_flags  # only nodes need it
 
-    return home_flags(directory)
+    signer = [f"--priv_validator_laddr=unix://{VOTES_SOCKET}"] if is_in_device(directory) else []
+    return [*home_flags(directory), *signer]
 
 
 def _exit_reason(line: str) -> str | None:

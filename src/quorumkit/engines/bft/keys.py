@@ -6,16 +6,19 @@ Formats: CometBFT's p2p/key.go (node_key.json) and privval/file.go (priv_validat
 from __future__ import annotations
 
 import base64
+import contextlib
 import hashlib
 import json
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.errors import CorruptFileError
+from quorumkit.model.device_key import DeviceKey, device_key
 from quorumkit.model.key_files import read_key, sealed_public_half
 from quorumkit.model.node_keys import NewKeys
-from quorumkit.util.files import to_json
+from quorumkit.util.files import SECRET_MODE, to_json, write_atomic
 
 if TYPE_CHECKING:
     from nacl.signing import SigningKey
@@ -28,9 +31,12 @@ PEER = "bft"
 
 NODE_KEY = Path("cometbft/config/node_key.json")
 VALIDATOR_KEY = Path("cometbft/config/priv_validator_key.json")
+PROOFS = Path("cometbft/config/device_proofs.txt")
+"""The proofs that a device has signed, in hex, so that the node starts while the device is away."""
 SIGNED = Path("cometbft/data/priv_validator_state.json")
-"""Record of the validator's last signature. Created with the key; afterwards only CometBFT writes it. If it is lost,
-the node asks the others from which height it may vote (see `sync`)."""
+"""Record of the validator's last signature. Created with the key; afterwards CometBFT writes it, or
+`device.last_vote` for a key in a device. If it is lost, the node asks the others from which height it may vote (see
+`sync`)."""
 
 LAST_HEIGHT = (1 << 63) - 1
 """Maximum height. A validator that has signed up to this height signs nothing any more."""
@@ -92,22 +98,31 @@ def has_signed(directory: Path, block: bytes) -> bool:
     return bool(block) and block.hex() in signed.lower()
 
 
+@dataclass
 class ConsensusKeys:
     """Generates and reads CometBFT's keys. See `ExtraKeys`."""
 
     names: tuple[str, ...] = (PEER, VALIDATOR)
+    device: str | None = None
+
+    def in_device(self, address: str) -> ConsensusKeys:
+        return ConsensusKeys(device=address)
 
     def make(self) -> NewKeys:
+        """CometBFT loads a private key even if a signer votes for it, and resets the record of the last vote if the
+        file is missing (node/setup.go). So the file of a key in a device has a placeholder, whose seed is all zeros."""
         from nacl.signing import SigningKey
 
-        peer, validator = SigningKey.generate(), SigningKey.generate()
-        public = bytes(validator.verify_key)
+        device = DeviceKey.at(self.device) if self.device else None
+        peer, validator = SigningKey.generate(), SigningKey(bytes(32)) if device else SigningKey.generate()
+        public = device.public if device else bytes(validator.verify_key)
         files: dict[Path, Any] = {
             SIGNED: json.loads(signing_state(0)),
             NODE_KEY: {"priv_key": _private(bytes(peer), bytes(peer.verify_key))},
             VALIDATOR_KEY: {
                 **named_validator(public.hex()),
-                "priv_key": _private(bytes(validator), public),
+                "priv_key": _private(bytes(validator), bytes(validator.verify_key)),
+                **(device.to_json() if device else {}),
             },
         }
         return NewKeys(
@@ -119,7 +134,9 @@ class ConsensusKeys:
         return {name: _public_half(directory / path) for name, path in _FILES.items()}
 
     def prove(self, directory: Path, message: bytes) -> dict[str, str]:
-        return {name: _signing_key(directory / path).sign(message).signature.hex() for name, path in _FILES.items()}
+        device = device_key(directory / VALIDATOR_KEY)
+        proof = stored_proof(directory, device, message) if device else sign_as_validator(directory, message)
+        return {PEER: sign_as_peer(directory, message), VALIDATOR: proof}
 
     def is_proven(self, key: str, message: bytes, proof: str) -> bool:
         from nacl.exceptions import CryptoError
@@ -137,12 +154,39 @@ def sign_as_peer(directory: Path, message: bytes) -> str:
     return _signing_key(directory / NODE_KEY).sign(message).signature.hex()
 
 
+def sign_as_validator(directory: Path, message: bytes) -> str:
+    """Returns a signature in hex by the key `VALIDATOR`. Raises CorruptFileError or KeyServiceError."""
+    if device := device_key(directory / VALIDATOR_KEY):
+        return device.sign(message).hex()
+    return _signing_key(directory / VALIDATOR_KEY).sign(message).signature.hex()
+
+
+def stored_proof(directory: Path, device: DeviceKey, message: bytes) -> str:
+    """Returns a device's signature in hex, for which it asks the device only once. Raises KeyServiceError."""
+    known: list[str] = []
+    with contextlib.suppress(OSError):
+        known = (directory / PROOFS).read_text("ascii", "ignore").split()
+    if proof := next((each for each in known if KEYS.is_proven(device.public.hex(), message, each)), None):
+        return proof
+    proof = device.sign(message).hex()
+    with contextlib.suppress(OSError):  # the device is then asked again
+        write_atomic(directory / PROOFS, "".join(f"{each}\n" for each in (*known, proof)).encode(), mode=SECRET_MODE)
+    return proof
+
+
+def is_in_device(directory: Path) -> bool:
+    """Returns whether the node's validator key is in a device."""
+    return device_key(directory / VALIDATOR_KEY) is not None
+
+
 def _private(seed: bytes, public: bytes) -> dict[str, str]:
     return {"type": "tendermint/PrivKeyEd25519", "value": base64.b64encode(seed + public).decode()}
 
 
 def _public_half(path: Path) -> str:
     """Returns the public key that belongs to the private key in a file."""
+    if device := device_key(path):
+        return device.public.hex()
     return sealed_public_half(path) or bytes(_signing_key(path).verify_key).hex()
 
 

@@ -19,5 +19,7 @@ ABCI_SOCKET = Path("cometbft/abci.sock")
 """The bridge listens on this socket."""
 RPC_SOCKET = Path("cometbft/rpc.sock")
 """CometBFT listens on this socket."""
+VOTES_SOCKET = Path("cometbft/votes.sock")
+"""CometBFT listens on this socket for the signer of a validator key that is in a device."""
 CONFIG = Path("cometbft/config/config.toml")
 GENESIS = Path("cometbft/config/genesis.json")

@@ -9,13 +9,14 @@ from quorumkit.engines.bft.accounts.own_transactions import account_key, send_as
 from quorumkit.engines.bft.accounts.signer import marker_key
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.governance.rules_client import succeeded
-from quorumkit.engines.bft.keys import KEYS, NODE_KEY, PEER, VALIDATOR, VALIDATOR_KEY, validator_address
+from quorumkit.engines.bft.keys import KEYS, NODE_KEY, PEER, VALIDATOR, VALIDATOR_KEY, stored_proof, validator_address
 from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.engines.bft.validators.validator_contract import MAX_VALIDATORS
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import FUNDING_GAS, AccountKey
 from quorumkit.ethereum.rpc import Rpc, expecting
-from quorumkit.model.node_keys import NewKeys, PublicIdentity
+from quorumkit.model.device_key import device_keys
+from quorumkit.model.node_keys import NewKeys, PublicIdentity, key_message
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.rotation import KeyKind
 
@@ -32,11 +33,16 @@ class BftRotation:
     def files(self, key: KeyKind) -> list[Path]:
         return [_CHANGED[key][1]] if key in _CHANGED else []
 
-    def make(self, key: KeyKind) -> NewKeys:
+    def make(self, key: KeyKind, device: str | None = None) -> NewKeys:
         if key not in _CHANGED:
             return NewKeys({}, {})
-        (name, path), made = _CHANGED[key], KEYS.make()
+        (name, path), made = _CHANGED[key], (KEYS.in_device(device) if device else KEYS).make()
         return NewKeys({path: made.files[path]}, {name: made.public[name]})
+
+    def store_proofs(self, directory: Path, new: PublicIdentity) -> None:
+        for device in device_keys(directory):
+            if device.public.hex() == new.further_keys[VALIDATOR]:
+                stored_proof(directory, device, key_message(new.enode_key))
 
     async def is_due(self, directory: Path, old: PublicIdentity, new: PublicIdentity) -> bool:
         """Asks CometBFT and not the contract, as the old key must sign two more heights after the vote."""

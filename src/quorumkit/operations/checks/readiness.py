@@ -112,9 +112,14 @@ async def _keys(nodes: OpenNetwork) -> Finding:
     found = await list_keys(nodes, nodes.own)
     if found.failures:
         return _unknown("keys", nodes, next(iter(found.failures)))
+    keys = [key for node in found.answers.values() for key in node["keys"]]
+    devices = ", ".join(key["device"] for key in keys if key.get("device"))
+    others = ", ".join(dict.fromkeys(key["key"] for key in keys if not key.get("device")))
+    in_memory = f"; a validator key stays in {devices}, and these are in memory: {others}" if devices else ""
     if not all(node["service"] for node in found.answers.values()):
-        return Finding("keys", "note", "whoever gets a node's disk has its keys", "seal them: docs/how-to/seal-keys.md")
-    return Finding("keys", "ok", "each node created its own, and they are sealed")
+        text = f"whoever gets a node's disk has its {'other ' if devices else ''}keys{in_memory}"
+        return Finding("keys", "note", text, "seal them: docs/how-to/seal-keys.md")
+    return Finding("keys", "ok", f"each node created its own, and they are sealed{in_memory}")
 
 
 async def _roles(nodes: OpenNetwork, witness: str) -> Finding:

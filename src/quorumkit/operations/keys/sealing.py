@@ -11,7 +11,7 @@ from typing import Any
 from quorumkit.errors import NodeError, NotRunningError, RpcError, UsageError, WaitTimeoutError
 from quorumkit.model.health import PROCESS_DOWN
 from quorumkit.model.node_status import PRIVATE_SYNCING, NodeStatus
-from quorumkit.model.seal import KeysSpec, own_credentials
+from quorumkit.model.seal import KeysSpec, if_sealing, own_credentials
 from quorumkit.model.spec import sealing_problem
 from quorumkit.node.sealing import manage_keys
 from quorumkit.operations.waiting import wait_until_status
@@ -45,7 +45,7 @@ async def seal_keys(
     """
     if problem := sealing_problem(nodes.spec):
         raise UsageError(problem)
-    if nodes.spec.runtime == "compose" and not nodes.spec.keys:
+    if nodes.spec.runtime == "compose" and not if_sealing(nodes.spec.keys):
         raise UsageError(
             "containers get the key service's credentials only if the spec names the service",
             hint=f"add `keys: {{seal: '{wanted.seal}'}}` to {nodes.directory.spec}, and run `quorumkit up`",

@@ -273,17 +273,19 @@ def _make_nodes(
     with ExitStack() as staging:
         stages = {n: staging.enter_context(staged_directory(directory.node(node_name(n)))) for n in ordinals}
         with ThreadPoolExecutor(os.cpu_count() or 1) as pool:
-            for ordinal, identity in zip(ordinals, pool.map(make, stages.values()), strict=True):
+            for ordinal, identity in zip(
+                ordinals, pool.map(make, stages.values(), map(node_name, ordinals)), strict=True
+            ):
                 made[ordinal] = identity
                 progress("creating keys", total - len(ordinals) + len(made), total)
         sync_trees(stages.values())
     return made
 
 
-def _make_node(stage: Path, spec: NetworkSpec) -> PublicIdentity:
-    if spec.keys:
+def _make_node(stage: Path, name: str, spec: NetworkSpec) -> PublicIdentity:
+    if spec.keys and spec.keys.seal:
         write_seal(stage, spec.keys)
-    further = spec.engine_profile.further_keys
+    further = spec.further_keys_of(name)
     secrets = generate_secrets(transaction_manager=spec.transaction_manager is not None, further=further)
     write_secrets(stage, secrets, staged=True)
     return secrets.identity

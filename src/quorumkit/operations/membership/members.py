@@ -15,6 +15,7 @@ from typing import Any
 
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError, UsageError
 from quorumkit.model.consensus import consensus_of
+from quorumkit.model.device_key import DeviceKey
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.directory_lock import locked
 from quorumkit.model.genesis_validators import read_genesis_validators
@@ -345,6 +346,8 @@ async def replace_lost(
     else:
         kept = str(_removed_path(directory, name)) if directory.node(name).exists() else None
         result = RemovedNode(name, bool(old), kept, None, affected.addresses)
+    if result.account is None:
+        await asyncio.to_thread(_check_new_device_key, spec, name, [*_former(directory, spec, name), *known])
     check_not_denied(directory, spec, name)
     check_replaceable(after_start(directory, overview), name, old)
     check_change(directory, spec, replaced=name)
@@ -362,6 +365,17 @@ async def replace_lost(
     await wait_until_synced(network, name, progress)
     left = await pass_to_successor(network, name, former, progress, had_seat=bool(old))
     return replace(result, account=network.member(name).identity.account, roles_left=left.roles, parties=left.parties)
+
+
+def _check_new_device_key(spec: NetworkSpec, name: str, former: Sequence[PublicIdentity]) -> None:
+    """Refuses to give a node's successor the validator key that the node has left in its device. Raises NodeError."""
+    if device := spec.keys and spec.keys.device_of(name):
+        key = DeviceKey.at(device).public.hex()
+        if any(key in identity.further_keys.values() for identity in former):
+            raise NodeError(
+                f"{device} still has the lost node's key, whose last vote is unknown",
+                hint="create a new key under that name, or rotate it in Vault; or restore the node from a backup",
+            )
 
 
 def _stopped(directory: NetworkDirectory, overview: ValidatorOverview) -> set[str]:

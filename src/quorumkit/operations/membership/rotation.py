@@ -12,9 +12,10 @@ import time
 from dataclasses import dataclass, replace
 from typing import Any
 
-from quorumkit.errors import NodeError, QuorumkitError, UsageError, WaitTimeoutError
+from quorumkit.errors import METHOD_NOT_FOUND, NodeError, QuorumkitError, RpcError, UsageError, WaitTimeoutError
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.rotation import KeyKind, Rotation
+from quorumkit.model.device_key import device_keys
+from quorumkit.model.rotation import IN_FILE, VALIDATOR_CHANGES, KeyKind, Rotation
 from quorumkit.operations.bootstrap import record_nodes
 from quorumkit.operations.governance.rules_votes import has_rules
 from quorumkit.operations.governance.validator_votes import ValidatorMotion, change_validators
@@ -39,6 +40,7 @@ from quorumkit.operations.privacy.private_contracts import (
 )
 from quorumkit.operations.privacy.private_members import Notify, affected_contracts, ignore
 from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_synced
+from quorumkit.platforms.credentials import shell_credentials, try_pin
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import until
@@ -71,7 +73,9 @@ class Rotated:
         return {"node": self.node, "complete": self.complete, **identities, **rest}
 
 
-async def already_rotated(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen: bool) -> Rotated | None:
+async def already_rotated(
+    nodes: OpenNetwork, name: str, key: KeyKind, *, stolen: bool, place: str | None = None
+) -> Rotated | None:
     """Returns the result of a change that has just ended, if this command only repeats it. A key that was made without
     `stolen` may have been stolen since."""
     if not has_rules(nodes.spec) or await _rotation(nodes, name):
@@ -79,15 +83,19 @@ async def already_rotated(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen
     if not (found := await nodes.at(name).ask("node_finished_rotation", key)):
         return None
     finished = Rotation.from_json(found)
-    return None if stolen and not finished.stolen else Rotated(nodes.label(name), finished)
+    is_other = (stolen and not finished.stolen) or not finished.leads_to(place)
+    return None if is_other else Rotated(nodes.label(name), finished)
 
 
-async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen: bool, notify: Notify) -> None:
-    """Checks that a node's key can be replaced now, and tells the effects.
+async def check_rotation(
+    nodes: OpenNetwork, name: str, key: KeyKind, *, stolen: bool, notify: Notify, place: str | None = None
+) -> None:
+    """Checks that a node's key can be replaced now, and tells the effects. `place` is the address of the new validator
+    key, or `IN_FILE`.
 
     Raises:
         UsageError: the network cannot change such a key, or not from here.
-        NodeError: the node does not run, another change is open, or blocks would stop.
+        NodeError: the node does not run, another change is open, the device fails, or blocks would stop.
     """
     spec, label = nodes.spec, nodes.label(name)
     if not has_rules(spec):
@@ -103,7 +111,7 @@ async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen:
             hint=f"run `quorumkit keys rotate {name} --key {key}` in the network's directory",
         )
     if begun := await _rotation(nodes, name):
-        begun.check_continues(key, stolen=stolen)
+        begun.check_continues(key, stolen=stolen, place=place)
         if begun.stage == "switched" and time.time() - begun.began > _FORGOTTEN_AFTER:
             day = time.strftime("%Y-%m-%d", time.gmtime(begun.began))
             notify(f"this run only finishes the change that began on {day}; then --again creates a newer key")
@@ -118,6 +126,33 @@ async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen:
         await _announce_contracts(nodes, name, notify)
     if nodes.member(name).identity.account.lower() in overview.chain.addresses:
         _check_seat(nodes, overview, name, key, stolen=stolen, notify=notify)
+    if key in VALIDATOR_CHANGES:
+        await _check_device(nodes, name, key, place, notify)
+
+
+async def _check_device(nodes: OpenNetwork, name: str, key: KeyKind, place: str | None, notify: Notify) -> None:
+    """Has the node try the device of its new validator key, if there is one."""
+    spec, offered = nodes.spec, {}
+    named = place or (spec.keys.device_of(name) if spec.keys else None)
+    if place not in (None, IN_FILE) and spec.runtime == "compose" and not (spec.keys and spec.keys.validator):
+        raise UsageError(
+            "containers get the device's credentials only if the spec names the key",
+            hint=f"set keys.validator in {nodes.directory.spec}, and run `quorumkit up`",
+        )
+    if spec.runtime == "process" and (named or device_keys(nodes.directory.node(name))):
+        await try_pin(spec, [nodes.directory.node(name)], place)
+        offered = shell_credentials()
+    try:
+        device = await nodes.at(name).ask("node_check_device", key, place, offered)
+    except RpcError as error:
+        if error.code != METHOD_NOT_FOUND:
+            raise
+        device = None
+    if named not in (None, IN_FILE) and device is None:
+        hint = "run `quorumkit up --restart` first"
+        raise NodeError(f"{nodes.label(name)} still runs with an earlier spec or release, without a device", hint=hint)
+    if device:
+        notify(f"the new validator key is the one in {device}, which the node needs for every vote")
 
 
 def _check_seat(
@@ -168,7 +203,14 @@ async def _announce_contracts(nodes: OpenNetwork, name: str, notify: Notify) -> 
 
 
 async def rotate(
-    nodes: OpenNetwork, name: str, key: KeyKind, progress: Progress, *, stolen: bool = False, notify: Notify = ignore
+    nodes: OpenNetwork,
+    name: str,
+    key: KeyKind,
+    progress: Progress,
+    *,
+    stolen: bool = False,
+    notify: Notify = ignore,
+    place: str | None = None,
 ) -> Rotated:
     """Replaces a key, after `check_rotation`. Returns early if other operators must act; the next call continues.
 
@@ -177,7 +219,8 @@ async def rotate(
     """
     node, label = nodes.at(name), nodes.label(name)
     progress("preparing the new key")
-    rotation = Rotation.from_json(await node.ask("node_prepare_keys", key, stolen))
+    further = [place] if place else []  # a node program of an earlier release takes no place
+    rotation = Rotation.from_json(await node.ask("node_prepare_keys", key, stolen, *further))
     if rotation.stage == "prepared":
         result = await _before_switch(nodes, name, rotation, progress, notify)
         if not result.complete:

@@ -129,9 +129,11 @@ class Project:
         up = ("up", "--detach", "--no-build", *options)
         if not passed_variables(self._spec):
             return await self.run(*up, *services, on_line=on_line)
-        if self._spec.keys and self._spec.keys.seal.startswith("pkcs11:") and not self._spec.compose.image:
+        keys = self._spec.keys.model_dump(exclude_none=True) if self._spec.keys else {}
+        field = next((name for name, address in keys.items() if address.startswith("pkcs11:")), None)
+        if field and not self._spec.compose.image:
             raise UsageError(
-                "keys.seal: the node image has no libraries for PKCS#11",
+                f"keys.{field}: the node image has no libraries for PKCS#11",
                 hint="add python-pkcs11 and your token's library in an image of your own, and set compose.image",
             )
         every = services or [*self.read()["services"]]

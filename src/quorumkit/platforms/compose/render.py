@@ -188,7 +188,7 @@ def passed_variables(spec: NetworkSpec) -> list[str]:
 
 def variable_groups(spec: NetworkSpec) -> list[Sequence[str]]:
     """Returns the variables of each part of the spec that needs some."""
-    has_program = spec.keys is not None and spec.keys.seal.startswith("command:")
+    has_program = spec.keys is not None and any(each.startswith("command:") for each in spec.keys.services)
     groups = ((OF_KEY_SERVICES, spec.keys), (OF_PROGRAMS, has_program), (OF_OBJECT_STORES, spec.backup))
     return [names for names, is_needed in groups if is_needed]
 

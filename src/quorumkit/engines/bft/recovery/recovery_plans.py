@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
-from quorumkit.engines.bft.keys import KEYS, LAST_HEIGHT, SIGNED, VALIDATOR, signing_state
+from quorumkit.engines.bft.keys import KEYS, LAST_HEIGHT, SIGNED, VALIDATOR, sign_as_validator, signing_state
 from quorumkit.engines.bft.light.light_client import ask_by_http, heights_of
 from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.engines.bft.peers import keys_by_url, light_urls
@@ -113,8 +113,8 @@ async def sign(rpc: Rpc, directory: Path, record: NodeRecord, recovery: Recovery
     check_follows(directory, read_recoveries(directory), recovery)
     await _check_chain(rpc, record, recovery, is_head=True)
     await _check_silent(recovery.lost, recovery.chain, record)
+    signature = await asyncio.to_thread(sign_as_validator, directory, recovery.message)
     voted = last_signed(directory)
-    signature = KEYS.prove(directory, recovery.message)[VALIDATOR]
     if voted is None or voted == LAST_HEIGHT:  # it was restored, and too few validators are left to tell it the height
         write_atomic(directory / SIGNED_WITHOUT_RECORD, recovery.digest.encode())
         return {"signature": signature, "may_lose_block": True}

@@ -1,0 +1,1 @@
+"""Votes with a validator key that stays in a device."""
