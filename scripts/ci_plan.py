@@ -43,6 +43,7 @@ AREAS = {
     "src/quorumkit/backup/*": ["*backup*"],
     "src/quorumkit/dashboard/*": ["*/test_dashboard*"],
     "src/quorumkit/duties/*": ["*/test_duties.py", "*/test_damage.py", "*/test_problems.py"],
+    "src/quorumkit/engines/bft/device/*": ["*/test_device_keys.py"],
     "src/quorumkit/engines/bft/*": ["*/test_bft_*", "*/test_default_network.py", "*/test_client_*"],
     "src/quorumkit/engines/clique/*": ["*/test_clique_*", "*/test_running_network.py"],
     "src/quorumkit/membership/*": ["network/test_exchange.py", "network/test_member*", "*/test_life.py"],

@@ -78,6 +78,7 @@ SAMPLES: dict[str, Any] = {
     "spec": {"rpc": {"max_logs": 7}},
     "validators": 1,
     "keys.seal": "vault://vault.example/transit/key",
+    "keys.validator": "vault://vault.example/transit/{node}",
     "keys.offline": settings.SAMPLES["keys.offline"],
     "keys.ca": "-----BEGIN CERTIFICATE-----",
     "backup.ca": "-----BEGIN CERTIFICATE-----",

@@ -26,10 +26,16 @@ def four_members(tmp_path: Path) -> contextlib.AbstractContextManager[list[Runni
 
 @contextlib.contextmanager
 def running_members(
-    tmp_path: Path, count: int, *, earlier: Collection[str] = (), engine: dict[str, str] | None = None, **consensus: int
+    tmp_path: Path,
+    count: int,
+    *,
+    earlier: Collection[str] = (),
+    engine: dict[str, str] | None = None,
+    keys: dict[str, str] | None = None,
+    **consensus: int,
 ) -> Iterator[list[RunningNetwork]]:
     """The members in `earlier` run the previous release. `consensus` has fields of the founder's spec. By default, an
-    idle chain gets a block every 60 s. `engine` has fields of every member's spec."""
+    idle chain gets a block every 60 s. `engine` has fields of every member's spec, and `keys` of those that join."""
     members = [
         RunningNetwork(tmp_path / name / "ledger", PREVIOUS if name in earlier else None) for name in NAMES[:count]
     ]
@@ -50,11 +56,13 @@ def running_members(
                 started = quorumkit("up", path, *([] if consensus or own else options), env=env)
             else:
                 invitation = members[0].on_node("members invite", name, "--json").json["invitation"]
-                (spec := path.with_name("own.yaml")).write_text(json.dumps({"engine": engine}))
+                (spec := path.with_name("own.yaml")).write_text(
+                    json.dumps({name: fields for name, fields in (("engine", engine), ("keys", keys)) if fields})
+                )
                 started = quorumkit(
                     "join",
                     path,
-                    *(["--spec", spec] if engine else []),
+                    *(["--spec", spec] if engine or keys else []),
                     "--invitation-file",
                     "-",
                     "--host",

@@ -54,6 +54,7 @@ SAMPLES: dict[str, Any] = {
     "kubernetes.values": {"spread": "hard"},
     "keys": {"seal": "command:true"},
     "keys.seal": "command:false",
+    "keys.validator": "command:true {node}",
     "keys.offline": RECIPIENT,
     "member": {"name": "bank"},
     "rpc.dangerous_modules": ["debug"],

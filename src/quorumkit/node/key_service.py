@@ -114,7 +114,7 @@ class KeyServiceWatch:
         if outlook.problem and outlook.problem != self._outlooks[node].problem:
             node.log("WARN", f"{node.status.name}: {outlook.problem}")
         self._outlooks[node] = outlook
-        node.problems.set("key service", filter(None, [outlook.problem, _key_outside_device(node)]))
+        node.problems.set("key service", [each for each in (outlook.problem, _key_outside_device(node)) if each])
 
     async def _offer(self, offered: Credentials, nodes: list[Node]) -> None:
         task = asyncio.create_task(self._take_if_needed(offered, nodes))
@@ -135,7 +135,7 @@ class KeyServiceWatch:
                 if trial is None or (trial.warning and not outlook.problem.warning):
                     give_credentials(offered)
                     await self._check(node)
-            elif (node.status.error or "").startswith(WAITING) and outlook.pause is None:
+            elif (node.status.error or "").startswith(WAITING) and (outlook.pause is None or not node.has_record):
                 give_credentials(offered)
             self._wake[node].set()  # the pause may have changed
 
@@ -164,9 +164,10 @@ def _key_outside_device(node: Node) -> Problem | None:
 
 def _look_ahead(directory: Path, credentials: Credentials, remedy: str) -> _Outlook:
     """Checks all services of a node, and returns the worst problem."""
-    found = [_try_seal(directory, credentials, remedy)]
+    found = []
     with contextlib.suppress(CorruptFileError):  # the probe of the node's files reports it
         found += [_try_device(key, credentials, remedy) for key in device_keys(directory)]
+    found.append(_try_seal(directory, credentials, remedy))
     problems = [each.problem for each in found if each.problem]
     pause = min((each.pause for each in found if each.pause is not None), default=None)
     return _Outlook(min(problems, key=lambda problem: problem.warning, default=None), pause)

@@ -23,13 +23,14 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.seal import KeysSpec
 from quorumkit.model.spec_file import parse_spec
+from quorumkit.node.rotation import prepare, switch_files
 from quorumkit.node.sealing import seal_node
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.launch import Launch
 from quorumkit.util.files import sha256_of
 from quorumkit.util.reporting import silent
 from quorumkit.util.tar import Writer
-from support.key_services import program_service
+from support.key_services import program_service, signing_program
 from support.samples import bft_addresses
 
 IDENTITY = pyrage.x25519.Identity.generate()
@@ -134,6 +135,16 @@ def test_programs_need_the_operators_word(own, tmp_path, capsys):
     capsys.readouterr()
     assert run(["restore", "disk", "by-hand", "--identity", "identity"]) == 0
     assert "its start will use '/bin/true'" in capsys.readouterr().err
+
+
+def test_device_of_the_validator_key_needs_the_operators_word(own, tmp_path, capsys):
+    device = signing_program(tmp_path / "node1")
+    switch_files(own, prepare(own, "validator", stolen=False, place=device))
+    back_up(own, -1)
+    assert restore() is None
+    assert "name it in keys.validator" in capsys.readouterr().err
+    Path("spec").write_text(json.dumps({"keys": {"validator": f"command:{tmp_path}/{{node}}"}}))
+    assert restore()
 
 
 def test_restore_names_the_api_keys_and_forgets_the_checked_blocks(own, capsys):

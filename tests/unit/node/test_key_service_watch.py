@@ -10,6 +10,7 @@ import time
 
 import pytest
 
+from quorumkit.engines.bft.keys import KEYS
 from quorumkit.model import seal
 from quorumkit.model.node_keys import generate_secrets, write_secrets
 from quorumkit.model.problems import Problem
@@ -19,7 +20,7 @@ from quorumkit.node.key_service import KeyServiceWatch
 from quorumkit.node.log import Sinks
 from quorumkit.node.node import Node
 from quorumkit.node.sealing import seal_node
-from support.key_services import needs_vault, running_vault
+from support.key_services import needs_vault, running_vault, signing_program
 
 pytestmark = pytest.mark.costly
 
@@ -51,10 +52,12 @@ def watched(tmp_path, monkeypatch):
     monkeypatch.setattr(key_service, "_PATIENCE", 60)
 
     @contextlib.asynccontextmanager
-    async def start(service, **variables):
+    async def start(service, device=None, **variables):
         for name, value in variables.items():
             monkeypatch.setenv(name, value)
-        write_secrets(tmp_path / "node", generate_secrets(transaction_manager=False, further=None))
+        write_secrets(
+            tmp_path / "node", generate_secrets(transaction_manager=False, further=device and KEYS.in_device(device))
+        )
         seal_node(tmp_path / "node", KeysSpec(seal=service) if service else None)
         with contextlib.closing(Sinks(tmp_path / "logs")) as logs:
             found = Watched(tmp_path / "node", logs)
@@ -67,6 +70,24 @@ def watched(tmp_path, monkeypatch):
                 await asyncio.gather(running, return_exceptions=True)
 
     return start
+
+
+async def test_device_that_is_slow_or_away_is_a_problem(watched, tmp_path):
+    async with watched(None, signing_program(tmp_path / "device")) as node:
+        (tmp_path / "device.delay").write_text("0.35")
+        assert await node.offer() == [("device_slow", True)]
+        (tmp_path / "device.away").touch()
+        assert await node.offer() == [("device_fails", False)]
+
+
+@needs_vault
+async def test_token_of_a_device_is_renewed_and_replaced(vault, watched):
+    async with watched(None, vault.validator_key(), VAULT_TOKEN=(token := vault.new_token(period="6s"))) as node:
+        await asyncio.sleep(8)
+        assert ("device_fails", False) not in await node.offer()
+        vault.revoke(token)
+        assert await node.offer() == [("device_fails", False)]
+        assert ("device_fails", False) not in await node.offer(VAULT_TOKEN=vault.token)
 
 
 @needs_vault

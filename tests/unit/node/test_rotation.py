@@ -45,6 +45,7 @@ def directory(tmp_path: Path) -> Path:
 class FakeNode:
     def __init__(self, directory: Path) -> None:
         self.directory, self.status, self.events = directory, SimpleNamespace(name="node1"), []
+        self.keys_changed = lambda: None
         self.load()
 
     def load(self):

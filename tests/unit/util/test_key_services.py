@@ -12,9 +12,10 @@ from typing import Any
 import pytest
 
 from quorumkit.errors import KeyServiceError
+from quorumkit.model.device_key import DeviceKey
 from quorumkit.util import key_services
 from quorumkit.util.key_services import key_service
-from support.key_services import PIN, needs_softhsm, softhsm_token
+from support.key_services import PIN, needs_softhsm, softhsm_token, softhsm_validator_key
 from support.ports import free_ports
 
 SECRET = bytes(range(32))
@@ -44,6 +45,7 @@ def credentials(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[dic
     monkeypatch.setattr(key_services, "unattended", threading.Event())
     (library := pkcs11.lib(found["QUORUMKIT_PKCS11_MODULE"])).reinitialize()  # an earlier test had another token
     yield found
+    key_services._log_out()
     library.finalize()
 
 
@@ -83,6 +85,34 @@ def test_full_address_selects_a_key_that_only_wraps(credentials: dict[str, str])
     ):
         with pytest.raises(KeyServiceError, match=problem):
             key_service(address).wrap(SECRET, credentials)
+
+
+@needs_softhsm
+def test_token_signs_with_one_login_and_after_its_return(credentials, tmp_path, monkeypatch):
+    for name, value in credentials.items():
+        monkeypatch.setenv(name, value)
+    sealing = "pkcs11:token=nodes;object=quorumkit"
+    address = softhsm_validator_key()
+    with pytest.raises(KeyServiceError, match="no ed25519 keys match"):
+        DeviceKey.at(sealing)
+    key = DeviceKey.at(address)
+    logins = [*key_services._sessions.values()]
+    key.sign(b"vote")
+    assert [*map(id, key_services._sessions.values())] == [id(logins[0])]
+    assert key_service(sealing).wrap(SECRET, credentials)
+    key.sign(b"vote")
+    (tmp_path / "tokens").rename(tmp_path / "away")
+    with pytest.raises(KeyServiceError, match="the token nodes"):
+        key.sign(b"vote")
+    (tmp_path / "away").rename(tmp_path / "tokens")
+    key.sign(b"vote")
+    monkeypatch.setenv("QUORUMKIT_PKCS11_PIN", "654321")
+    attempts, find = [], key_services.Token._token
+    monkeypatch.setattr(key_services.Token, "_token", lambda *arguments: attempts.append(1) or find(*arguments))
+    for _ in range(3):
+        with pytest.raises(KeyServiceError, match="refuses the PIN"):
+            key.sign(b"vote")
+    assert attempts == [1]
 
 
 def test_program_keeps_no_files_in_a_home_that_is_a_node(tmp_path: Path) -> None:
@@ -138,6 +168,7 @@ class FakeVault(BaseHTTPRequestHandler):
             answers["/v1/auth/cluster/login"] = {"auth": {"client_token": "good"}}
         if (self.headers["X-Vault-Token"], self.headers["X-Vault-Namespace"]) == ("good", "bank"):
             answers["/v1/a/transit/encrypt/key"] = {"data": {"ciphertext": body.get("plaintext")}}
+            answers["/v1/a/transit/sign/key"] = {"data": {"signature": f"vault:v1:{body.get('input')}"}}
             answers["/v1/a/transit/decrypt/key"] = {"data": {"plaintext": body.get("ciphertext")}}
         self.send_response(200 if self.path in answers else 403)
         self.end_headers()
@@ -153,6 +184,16 @@ def address() -> Iterator[str]:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield f"vault://127.0.0.1:{server.server_port}/a/transit/key"
         server.shutdown()
+
+
+def test_login_with_a_role_serves_many_signatures_until_it_expires(address, tmp_path, monkeypatch):
+    (account := tmp_path / "account").write_text("pod")
+    monkeypatch.setattr(key_services, "_POD_TOKEN", account)
+    vault, namespace = key_service(f"{address}?role=node&auth=cluster"), {"VAULT_NAMESPACE": "bank"}
+    monkeypatch.setattr(key_services, "_signing_tokens", {repr(vault): "expired"})
+    assert vault.sign(b"first", 1, namespace) == b"first"
+    account.unlink()
+    assert vault.sign(b"second", 1, namespace) == b"second"
 
 
 def test_vault_takes_a_token_its_file_or_a_service_account(
