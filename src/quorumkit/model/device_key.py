@@ -45,7 +45,8 @@ class DeviceKey:
         key.probe(TIMEOUT)
         return key
 
-    def to_json(self) -> dict[str, Any]:
+    def file_fields(self) -> dict[str, Any]:
+        """Returns the fields that make a key file name this key."""
         return {DEVICE_MARK: {"address": self.address, "version": self.version}}
 
     def probe(self, timeout: float = VOTE_TIMEOUT) -> None:

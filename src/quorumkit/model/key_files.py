@@ -32,7 +32,7 @@ INHERITED = "QUORUMKIT_KEY_FILES"
 NODEKEY = Path("data/geth/nodekey")
 _SEALED_NODEKEY = "sealed-nodekey"
 _MARK = "quorumkit_sealed"
-DEVICE_MARK = "quorumkit_device"
+DEVICE_MARK = "quorumkit-device"
 """Marks a file that only names a key in a device (`device_key.py`). It has no secret, and is never sealed."""
 VALIDATOR_KEYS = "*/config/priv_validator_key*.json"
 _MAX_DEPTH = 3

@@ -109,7 +109,7 @@ def test_seal_leaves_the_address_readable(tmp_path, device):
     check_start(node, chain=False)
 
 
-@pytest.mark.parametrize("damage", [("command:", "comand:"), ("quorumkit_device", "q"), ('"pub_key"', "")])
+@pytest.mark.parametrize("damage", [("command:", "comand:"), ("quorumkit-device", "q"), ('"pub_key"', "")])
 def test_damaged_file_prevents_a_start(tmp_path, device, damage):
     path = (node := created(tmp_path, validator=device)) / VALIDATOR_KEY
     path.write_text(path.read_text().replace(*damage))

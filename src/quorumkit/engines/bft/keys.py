@@ -122,7 +122,7 @@ class ConsensusKeys:
             VALIDATOR_KEY: {
                 **named_validator(public.hex()),
                 "priv_key": _private(bytes(validator), bytes(validator.verify_key)),
-                **(device.to_json() if device else {}),
+                **(device.file_fields() if device else {}),
             },
         }
         return NewKeys(
