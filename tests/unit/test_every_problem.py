@@ -242,6 +242,20 @@ async def test_key_service_that_works_again(tmp_path, monkeypatch):
     assert_ends("key_token_expires", expiring, look())
 
 
+def test_device_that_signs_again(tmp_path, monkeypatch):
+    key = Mock(address="command:device", probe=Mock(side_effect=KeyServiceError("it is away")))
+    monkeypatch.setattr(key_service, "device_keys", lambda _: [key])
+
+    def look(slow_from):
+        monkeypatch.setattr(key_service, "_SLOW", slow_from)
+        problem = key_service._look_ahead(tmp_path, {}, key_service._remedy("container")).problem
+        return [problem] if problem else []
+
+    away, key.probe.side_effect = look(60), None
+    assert_ends("device_fails", away, slow := look(-1))
+    assert_ends("device_slow", slow, look(60))
+
+
 async def test_founder_whose_mark_and_data_come_back(tmp_path, monkeypatch):
     mark = AsyncMock(start_over="remove the mark")
     store = Mock(lock_path=tmp_path / "lock", locked_nodes=lambda: 1, read_joined=lambda: None)

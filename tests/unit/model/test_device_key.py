@@ -28,6 +28,7 @@ from quorumkit.operations.membership.members import _check_new_device_key
 from quorumkit.platforms.compose.render import passed_variables
 from quorumkit.util.reporting import silent
 from support.key_services import program_service, signing_program
+from support.problems import assert_ends
 from support.samples import bft_addresses
 
 
@@ -148,7 +149,9 @@ def test_key_leaves_its_device_only_on_request(tmp_path, device, key):
     assert device_keys(node) == []
     record = read_record(node)
     running = SimpleNamespace(directory=node, record=record, wanted_seal=record.keys, status=NodeStatus("node1"))
-    assert _key_outside_device(running).code == "key_not_in_device"
+    during = [_key_outside_device(running)]
+    rotate(node, key, signing_program(tmp_path / "third"))
+    assert_ends("key_not_in_device", during, filter(None, [_key_outside_device(running)]))
 
 
 def test_successor_of_a_lost_node_needs_a_new_key(tmp_path, device):

@@ -134,12 +134,14 @@ async def _check_device(nodes: OpenNetwork, name: str, key: KeyKind, place: str 
     """Has the node try the device of its new validator key, if there is one."""
     spec, offered = nodes.spec, {}
     named = place or (spec.keys.device_of(name) if spec.keys else None)
-    if place not in (None, IN_FILE) and spec.runtime == "compose" and not (spec.keys and spec.keys.validator):
+    if named == IN_FILE or not (named or device_keys(nodes.directory.node(name))):
+        return
+    if place and spec.runtime == "compose" and not (spec.keys and spec.keys.validator):
         raise UsageError(
             "containers get the device's credentials only if the spec names the key",
             hint=f"set keys.validator in {nodes.directory.spec}, and run `quorumkit up`",
         )
-    if spec.runtime == "process" and (named or device_keys(nodes.directory.node(name))):
+    if spec.runtime == "process":
         await try_pin(spec, [nodes.directory.node(name)], place)
         offered = shell_credentials()
     try:
@@ -148,11 +150,10 @@ async def _check_device(nodes: OpenNetwork, name: str, key: KeyKind, place: str 
         if error.code != METHOD_NOT_FOUND:
             raise
         device = None
-    if named not in (None, IN_FILE) and device is None:
+    if device is None:
         hint = "run `quorumkit up --restart` first"
         raise NodeError(f"{nodes.label(name)} still runs with an earlier spec or release, without a device", hint=hint)
-    if device:
-        notify(f"the new validator key is the one in {device}, which the node needs for every vote")
+    notify(f"the new validator key is the one in {device}, which the node needs for every vote")
 
 
 def _check_seat(

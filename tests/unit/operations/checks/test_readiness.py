@@ -49,7 +49,7 @@ def network_in(
     roles = {f"0x{number:040x}": ["admin"] for number in range(admins)}
     rules = RulesState("0x", True, 9, "0x", [], [], {PERMISSIONS: int(admins > 0)}, roles, [], "osaka", 1)
     network.answers = {"node_validators": lambda *_: chain.to_json(), "node_rules": lambda *_: rules.to_json()}
-    network.answers["node_keys"] = lambda *_: {"service": service}
+    network.answers["node_keys"] = lambda *_: {"keys": [], "service": service}
     network.disk = DiskUsage(10**9, 10**10, 10**8, days_left)
     return network
 
@@ -71,7 +71,7 @@ async def notes(network: Any) -> dict[str, str]:
             {"validators": f"4 validators, 3 running; blocks need 3, so 0 may fail; not signing: 0x{0:040x}"},
         ),
         ({"admission": "secret"}, {"members": "everybody who has had the join secret can add a node"}),
-        ({"service": None}, {"keys": "whoever gets a node's disk has its keys"}),
+        ({"keys": [], "service": None}, {"keys": "whoever gets a node's disk has its keys"}),
         ({"admins": 0}, {"roles": "every account may send transactions and deploy contracts"}),
         ({"admins": 1}, {"roles": "permissions are on, but depend on one admin's key"}),
         ({"rpc": {"tls": True}}, {"API keys": "everybody who reaches JSON-RPC can use the node's account"}),
