@@ -71,7 +71,7 @@ async def notes(network: Any) -> dict[str, str]:
             {"validators": f"4 validators, 3 running; blocks need 3, so 0 may fail; not signing: 0x{0:040x}"},
         ),
         ({"admission": "secret"}, {"members": "everybody who has had the join secret can add a node"}),
-        ({"keys": [], "service": None}, {"keys": "whoever gets a node's disk has its keys"}),
+        ({"service": None}, {"keys": "whoever gets a node's disk has its keys"}),
         ({"admins": 0}, {"roles": "every account may send transactions and deploy contracts"}),
         ({"admins": 1}, {"roles": "permissions are on, but depend on one admin's key"}),
         ({"rpc": {"tls": True}}, {"API keys": "everybody who reaches JSON-RPC can use the node's account"}),
