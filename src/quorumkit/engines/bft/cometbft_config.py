@@ -20,7 +20,7 @@ _DEFAULT_FLUSH_PAUSE = 10  # milliseconds
 _NODES_TO_SPARE_ONE = 4
 _TIMEOUTS = {"timeout_prevote": "300ms", "timeout_precommit": "50ms"}
 """Every round without a block ends with the whole `timeout_precommit`. Votes that come later can still decide it."""
-_TIMEOUT_DELTAS = {"timeout_prevote_delta": "500ms", "timeout_precommit_delta": "500ms", "timeout_propose_delta": "1s"}
+_TIMEOUT_DELTAS = {"timeout_prevote_delta": "500ms", "timeout_precommit_delta": "500ms", "timeout_propose_delta": "2s"}
 """Added to the timeouts after each round without a decision: on a busy machine, a large block may take many times as
 long as on an idle one.
 """
@@ -28,7 +28,7 @@ long as on an idle one.
 
 def longest_timeout(period: float, round_number: int) -> float:
     """Returns the longest time for which a node waits for a proposal, in seconds. Its other timeouts are shorter."""
-    return period + 1.5 + round_number
+    return period + 1.5 + 2 * round_number
 
 
 def propose_timeout(period: float, nodes: int) -> float:
