@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from quorumkit.engines.bft.bridge.patience import Patience, configured_timeout
-from quorumkit.engines.bft.cometbft_config import longest_timeout, propose_timeout
+from quorumkit.engines.bft.cometbft_config import config_of, longest_timeout, propose_timeout
 from quorumkit.engines.bft.paths import CONFIG
+from quorumkit.model.spec_file import parse_spec
+from support.samples import planned
 
 TIMEOUT = propose_timeout(1.0, 4)
 LONGEST_DELAY = longest_timeout(1.0, 0) - TIMEOUT
@@ -94,4 +96,12 @@ def test_timeout_is_the_one_in_the_configuration(tmp_path, text, timeout):
     assert configured_timeout(tmp_path) is None
     (tmp_path / CONFIG).parent.mkdir(parents=True)
     (tmp_path / CONFIG).write_text(text)
+    assert configured_timeout(tmp_path) == timeout
+
+
+@pytest.mark.parametrize(("validators", "timeout"), [(3, 2.5), (4, 1.4)])
+def test_only_a_network_that_can_spare_a_validator_gets_the_short_timeout(tmp_path, validators, timeout):
+    network = planned(parse_spec({"name": "bank", "nodes": {"validators": validators}}))
+    (tmp_path / CONFIG).parent.mkdir(parents=True)
+    (tmp_path / CONFIG).write_bytes(config_of(network, network.nodes[0]))
     assert configured_timeout(tmp_path) == timeout
