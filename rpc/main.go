@@ -7,6 +7,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"net"
@@ -94,8 +95,17 @@ func parseFlags(args []string) (o options) {
 	o.access.define(f)
 	f.Parse(args)
 	o.privateState.Geth, o.privateState.Always = o.geth, splitList(o.alwaysFor)
+	o.privateState.ExcludesEarlierReleases = hasSwitchedCometBFT
 	o.privateState.RulesContract, o.outbox.FreeGas = o.rulesContract, o.freeGas
 	return o
+}
+
+// hasSwitchedCometBFT reports whether the network runs a later CometBFT than 0.40.0. The releases that have no other are also those
+// that have no tags. The node program writes the file (engines/bft/versions).
+func hasSwitchedCometBFT() bool {
+	var versions struct{ Agreed string }
+	text, _ := os.ReadFile("data/versions.json")
+	return json.Unmarshal(text, &versions) == nil && versions.Agreed != "" && versions.Agreed != "0.40.0"
 }
 
 func main() {

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -83,6 +86,47 @@ def test_restored_node_waits_for_its_party_and_a_lost_payload_is_voided(tmp_path
             assert party.stored(contract, after) == 44
             assert party.receipt(lost["transactionHash"])["status"] == "0x0"
             assert party.receipt(missed["transactionHash"]) == missed
+        carrier.assert_invariants()
+
+
+def test_repairs_never_go_back_in_time_and_a_removed_party_decides(tmp_path):
+    with running_members(tmp_path, 3) as (bank, insurer, carrier):
+        sender, node = client_of(bank), client_of(carrier)
+        public, private = (
+            sender.deploy(1)["contractAddress"],
+            sender.deploy(1, privateFor=["carrier"])["contractAddress"],
+        )
+        sender.receipt(sender.send(to=public, data=STORAGE.set_data(2)))
+        last = sender.receipt(sender.send(to=private, data=STORAGE.set_data(2), privateFor=["carrier"]))
+        assert node.stored(private, last) == 2
+        assert node("quorumkit_privateStatus")["tagsOnly"]
+
+        def values():
+            with contextlib.suppress(RpcError):
+                return {int(node("eth_getStorageAt", each, "0x0", "latest"), 16) for each in (public, private)}
+            return set()
+
+        for stores in (["chain", "consensus"], ["chain", "consensus", "private-state"], ["served-results"]):
+            with ThreadPoolExecutor(1) as thread:
+                repair, seen = thread.submit(carrier.on_node, "node repair carrier", *stores), set()
+                while not repair.done():
+                    seen |= values()
+                    time.sleep(0.05)
+                repair.result()
+            assert seen | eventually(values, "the repaired node answers") == {2}
+            assert node("quorumkit_privateStatus")["incidents"] == []
+
+        for member in (bank, insurer):
+            member.on_node("members deny carrier --yes")
+        bank.on_node("private remove-party carrier", private)
+        for member in (bank, insurer):
+            member.on_node("members allow carrier")
+        decision = waiting_for(carrier, "parties-")
+        assert "approve only if they had denied it" in carrier.on_node("votes").out
+        with pytest.raises(RpcError, match="approve or decline the change"):
+            node.send(to=private, data=STORAGE.set_data(3), privateFor=["bank"])
+        carrier.on_node("votes approve", decision)
+        assert [each["state"] for each in node("quorumkit_privateContracts") if each["address"] == private] == ["left"]
         carrier.assert_invariants()
 
 

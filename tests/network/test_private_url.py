@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
 from pathlib import Path
 
@@ -223,6 +224,38 @@ def test_signed_transaction_runs_once_and_in_one_group(nodes, private):
     ):
         with pytest.raises(RpcError, match=f"(?i){refusal}"):
             Client(url)("eth_sendRawTransaction", signed.raw)
+
+
+def test_transaction_that_is_sent_at_two_parties_has_one_receipt(nodes, private):
+    parties, key = [private, Client(f"{nodes[1].url}/private/node1")], AccountKey.fresh()
+
+    def send(party, raw):
+        try:
+            return party("eth_sendRawTransactionSync", raw)
+        except RpcError as error:  # the first marker has run already
+            assert "nonce too low" in str(error)
+
+    for _ in range(3):
+        signed = signed_for(private, key, data=STORAGE.deploy_data(5))
+        with ThreadPoolExecutor(2) as threads:
+            answers = [*filter(None, threads.map(send, parties, [signed.raw] * 2))]
+        receipts = [*answers, *(party.receipt(signed.hash) for party in parties)]
+        assert receipts == [receipts[0] | {"status": "0x1"}] * len(receipts)
+
+
+def test_transaction_whose_nonce_another_has_taken_has_a_reason_and_no_receipt(nodes, private):
+    parties, key = [private, Client(f"{nodes[1].url}/private/node1")], AccountKey.fresh()
+    rivals = [signed_for(private, key, data=STORAGE.deploy_data(value)) for value in (1, 2)]
+    with ThreadPoolExecutor(2) as threads:
+        sent = [
+            threads.submit(party, "eth_sendRawTransactionSync", each.raw)
+            for party, each in zip(parties, rivals, strict=True)
+        ]
+    [(error, lost)] = [(each.exception(), rival) for each, rival in zip(sent, rivals, strict=True) if each.exception()]
+    assert "nonce" in str(error)
+    for method in ("eth_getTransactionReceipt", "eth_getTransactionByHash"):
+        assert [party(method, lost.hash) for party in parties] == [None, None]
+    assert {party("quorumkit_transactionStatus", lost.hash)["state"] for party in parties} <= {"dropped", "unknown"}
 
 
 def test_url_refuses_what_it_cannot_keep_private(nodes, private):

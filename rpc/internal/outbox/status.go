@@ -40,6 +40,11 @@ func (o *Outbox) transactionStatus(req *jsonrpc.Request) (methods.Handler, error
 	return func(ctx context.Context) (any, error) { return o.status(ctx, *hash) }, nil
 }
 
+// Status returns the result of quorumkit_transactionStatus.
+func (o *Outbox) Status(ctx context.Context, hash common.Hash) (any, error) {
+	return o.status(ctx, hash)
+}
+
 // status returns the state of a transaction. The chain has the last word: another node may have put a transaction into a block
 // after this node had dropped it.
 func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) {

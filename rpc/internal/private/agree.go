@@ -42,7 +42,7 @@ type agreement struct {
 	*ledger
 	manager   *tm.Client
 	height    func(context.Context) (uint64, error) // of geth's chain
-	onCurrent func(context.Context)                 // called repeatedly while this node has the payloads of all that answer
+	onCurrent func()                                // called repeatedly while this node has the payloads of all that answer
 	onMembers func()                                // called when members have joined or left
 
 	markerAccounts string // see Settings
@@ -50,12 +50,12 @@ type agreement struct {
 	mu           sync.RWMutex // guards the fields below; taken before the ledger's lock
 	claims       map[common.Address]map[string]*claim
 	pending      map[*claim]bool // not compared yet
-	differing    map[*claim]bool
+	disputed     map[*claim]bool
 	next         uint64                                  // no pending claim is about an earlier block
 	unknown      map[string]map[common.Address]bool      // by party, the contracts in its claims that this node does not have
 	unsent       map[common.Address]bool                 // contracts whose latest digest the other parties do not have
 	held         map[common.Address]bool                 // such contracts that wait for the payloads of a party
-	inHeldGroups map[common.Hash]map[common.Address]bool // such contracts whose groups are held
+	inHeldGroups map[common.Hash]map[common.Address]bool // such contracts whose groups are held; under the zero hash if their change waits
 	wake         chan struct{}                           // of sendDigests
 	recovery     recovery
 
@@ -66,7 +66,7 @@ func newAgreement(l *ledger, manager *tm.Client) *agreement {
 	return &agreement{
 		ledger: l, manager: manager,
 		claims: map[common.Address]map[string]*claim{}, unknown: map[string]map[common.Address]bool{},
-		pending: map[*claim]bool{}, differing: map[*claim]bool{}, held: map[common.Address]bool{},
+		pending: map[*claim]bool{}, disputed: map[*claim]bool{}, held: map[common.Address]bool{},
 		unsent: map[common.Address]bool{}, wake: make(chan struct{}, 1), recovery: newRecovery(),
 		inHeldGroups: map[common.Hash]map[common.Address]bool{},
 	}
@@ -87,7 +87,7 @@ func (a *agreement) blockRan(changed []common.Address) {
 		a.clearSettled(contract)
 	}
 	for group, contracts := range a.inHeldGroups {
-		if a.holds[group].At == 0 {
+		if a.holds[group].At == 0 && (group != common.Hash{} || len(a.changing) == 0) {
 			maps.Copy(a.unsent, contracts)
 			delete(a.inHeldGroups, group)
 			wake(a.wake)
@@ -110,7 +110,7 @@ func (a *agreement) undone(after uint64, changed []common.Address) {
 		for _, claim := range claims {
 			if claim.block > after {
 				a.pending[claim] = true
-				delete(a.differing, claim)
+				delete(a.disputed, claim)
 			}
 		}
 	}
@@ -121,7 +121,7 @@ func (a *agreement) undone(after uint64, changed []common.Address) {
 func (a *agreement) allStopped() []Stopped {
 	a.rLockAll()
 	defer a.rUnlockAll()
-	return a.stopped(maps.Keys(a.differing))
+	return a.stopped(maps.Keys(a.disputed))
 }
 
 // changed schedules sending the digest of a contract. The caller holds the locks.
@@ -201,7 +201,7 @@ func (a *agreement) addClaim(received tm.Digest) bool {
 	}
 	replaced := a.claims[received.Contract][received.Party]
 	delete(a.pending, replaced)
-	delete(a.differing, replaced)
+	delete(a.disputed, replaced)
 	latest := &claim{received.Contract, received.Party, received.Block, received.Digest}
 	a.claims[received.Contract][received.Party], a.pending[latest] = latest, true
 	a.next = 0
@@ -229,14 +229,14 @@ func (a *agreement) compare() {
 			continue
 		}
 		if common.BytesToHash(own) != claim.digest {
-			a.differing[claim] = true
+			a.disputed[claim] = true
 		}
 		if parties := a.contracts[claim.contract]; !slices.Contains(parties, claim.party) {
 			// The reaction must not show an outsider whether this node has the contract.
 			if claim.digest != (common.Hash{}) {
 				a.recovery.suspect(claim.party)
 			}
-		} else if a.differing[claim] {
+		} else if a.disputed[claim] {
 			a.recovery.suspect(parties...)
 		}
 	}
@@ -246,11 +246,11 @@ func (a *agreement) compare() {
 // over a contract of which this node has an outdated copy in another group.
 func (a *agreement) clearSettled(contract common.Address) {
 	for _, claim := range a.claims[contract] {
-		if !a.differing[claim] {
+		if !a.disputed[claim] {
 			continue
 		}
 		if own, err := readAt(a.store.db, key(digestKey, contract[:]), claim.block); err == nil && common.BytesToHash(own) == claim.digest {
-			delete(a.differing, claim)
+			delete(a.disputed, claim)
 		}
 	}
 }
@@ -272,7 +272,7 @@ func (a *agreement) counts(contract common.Address, party string) bool {
 func (a *agreement) stopped(claims iter.Seq[*claim]) []Stopped {
 	found := []Stopped{}
 	for claim := range claims {
-		if a.differing[claim] && a.counts(claim.contract, claim.party) {
+		if a.disputed[claim] && a.counts(claim.contract, claim.party) {
 			found = append(found, Stopped{claim.contract, claim.block, claim.party})
 		}
 	}

@@ -150,7 +150,11 @@ func (a *agreement) takeUnsent() ([]tm.Digest, error) {
 			digests = append(digests, tm.Digest{Contract: contract, Parties: former})
 		}
 		group := partiesHash(parties)
-		if a.holds[group].At != 0 { // only a part of its last block may have run
+		_, isChanging := a.changeOf(contract, a.head.Number)
+		if isChanging && a.holds[group].At == 0 {
+			group = common.Hash{}
+		}
+		if a.holds[group].At != 0 || isChanging { // only a part of its last block may have run
 			if a.inHeldGroups[group] == nil {
 				a.inHeldGroups[group] = map[common.Address]bool{}
 			}

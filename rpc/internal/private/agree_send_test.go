@@ -40,7 +40,7 @@ func TestStartSendsAllDigestsOnlyIfTheManagerMayLackSome(t *testing.T) {
 	manager.posted = 100
 	run("with another store of the manager", 2)
 
-	if err := n.node("A", store).store.close(); err != nil {
+	if err := n.node("A", store).ledger.close(); err != nil {
 		t.Fatal(err)
 	}
 	run("after a kill", 3)

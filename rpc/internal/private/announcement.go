@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 
@@ -24,21 +25,36 @@ func announcedName(tx common.Hash) []byte {
 
 // noteAnnouncement keeps an announcement for one of this node's groups. Only the chain's first marker that names a transaction
 // counts, whoever it is for. Otherwise one creation could run in two groups, and collide only on the nodes that are in both.
-func (r *blockRun) noteAnnouncement(data []byte) error {
-	name := data[:announcedBytes]
-	isTaken, err := wasNamed(r.state, name)
-	if err == nil && !isTaken && !slices.ContainsFunc(r.missing, func(earlier []byte) bool { return bytes.HasPrefix(earlier, name) }) {
-		r.state.changes[string(key(announcedKey, name))], r.isRelevant = data, true
+func (r *blockRun) noteAnnouncement(c *candidate) error {
+	name := c.tx.Data()[:announcedBytes]
+	first := slices.IndexFunc(r.block.candidates, func(each *candidate) bool { return names(each.tx, name) })
+	isTaken, err := r.chain.wasNamed(r.ctx, r.state, name)
+	if err == nil && !isTaken && r.block.candidates[first] == c {
+		r.state.changes[string(key(announcedKey, name))], r.isRelevant = c.tx.Data(), true
 	}
 	return err
 }
 
-// wasNamed reports whether a marker up to the state's block starts with a name. No payload has such a hash, so every node has
-// noted the marker as missing.
-func wasNamed(state *privateState, name []byte) (found bool, err error) {
+func names(tx *types.Transaction, name []byte) bool {
+	return len(tx.Data()) == tm.HashBytes && bytes.HasPrefix(tx.Data(), name)
+}
+
+// wasNamed reports whether a transaction up to the state's block starts with a name. No payload has such a hash, so the index of
+// missing payloads has each block with such a transaction. That index differs between nodes, and can have blocks of a chain that
+// was replaced, so only the block itself decides.
+func (c *chain) wasNamed(ctx context.Context, state *privateState, name []byte) (found bool, err error) {
 	err = each(state.from, key(missingKey, name), nil, func(at, _ []byte) (bool, error) {
-		found = binary.BigEndian.Uint64(at[len(at)-8:]) <= state.block
-		return !found, nil
+		block := binary.BigEndian.Uint64(at[len(at)-8:])
+		if block > state.block {
+			return true, nil
+		}
+		var raw hexutil.Bytes
+		if err := c.geth.CallContext(ctx, &raw, "debug_getRawBlock", hexutil.Uint64(block)); err != nil {
+			return false, err
+		}
+		whole, err := decodeBlock(raw, block)
+		found = err == nil && slices.ContainsFunc(whole.Transactions(), func(tx *types.Transaction) bool { return names(tx, name) })
+		return !found, err
 	})
 	return found, err
 }
@@ -56,6 +72,9 @@ func (r *blockRun) runStored(c *candidate) error {
 	payloads, err := r.manager.Payloads(r.ctx, [][]byte{name})
 	if err != nil {
 		return err
+	}
+	if payloads[0] == nil {
+		r.missing = append(r.missing, name)
 	}
 	return r.runTagged(c, k, name, payloads[0])
 }
@@ -76,7 +95,7 @@ func (s *Sender) announce(ctx context.Context, d *draft, tx *types.Transaction) 
 	isNamed := func() bool {
 		state, done := s.latestState()
 		defer done()
-		isNamed, _ := wasNamed(state, name) // the read below has the error
+		isNamed, _ := s.chain.wasNamed(ctx, state, name) // after an error the wait below fails
 		return isNamed
 	}
 	if !isNamed() { // a client may send the same transaction again

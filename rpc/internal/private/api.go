@@ -36,6 +36,9 @@ type Settings struct {
 	// IdleTime returns the present time while the chain makes no blocks. It may be nil.
 	IdleTime func() (seconds uint64, ok bool)
 
+	// ExcludesEarlierReleases reports whether releases from before version 4 cannot follow the chain. It may be nil.
+	ExcludesEarlierReleases func() bool
+
 	// Publish sends the records and announcements.
 	Publish Publisher
 }
@@ -123,6 +126,7 @@ type Status struct {
 	Reason    string     `json:"reason"` // for which the gate refuses some requests, if any
 	Held      []Hold     `json:"held"`
 	NotFinal  []NotFinal `json:"notFinal"`
+	TagsOnly  bool       `json:"tagsOnly"` // the node takes no more payloads without tags
 	Lacking   []Lacking  `json:"lacking"`
 	Incidents []Incident `json:"incidents"`
 	Failing   []string   `json:"failing"` // changes of parties and votes that keep failing

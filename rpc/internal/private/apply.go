@@ -149,7 +149,7 @@ func (s *privateState) apply(p *proposal, left []byte) error {
 	return nil
 }
 
-// object undoes a change on the nodes that it removed as absent, and has no effect elsewhere. Those nodes cannot verify
+// object undoes a change without tags on the nodes that it removed as absent, and has no effect elsewhere. Those nodes cannot verify
 // that they were no members, so without this one dishonest party could take a contract away from all the others.
 func (s *privateState) object(p *proposal, address common.Address) error {
 	for _, a := range p.Contracts {

@@ -29,20 +29,23 @@ func (p *proposal) fits(m *motion) bool {
 		slices.Equal(m.flagged(flagBefore), p.Before) && slices.Equal(m.flagged(flagAfter), p.after())
 }
 
-// runDecidedChange applies a change of parties, or an objection to one.
+// runDecidedChange applies a change of parties.
+//
+// The change is a step of two groups, and a party of one need not be a party of the other. So a change that has to wait holds
+// only the contracts that it names. It holds whole groups only if it moves their chain id, or if this node has lost a payload
+// that it had when it signed.
 func (r *blockRun) runDecidedChange(d *decided) error {
 	change, _ := r.registry.change(d.content().Change)
-	if d.content().Kind == applyVote && change.decided != d { // it was published once more, with this node's signature
-		change = decidedChange{decided: d}
+	step := waiting{
+		At: change.step(), Transaction: d.Transaction, Account: d.Account,
+		Before: d.Motion.flagged(flagBefore), After: d.Motion.flagged(flagAfter),
 	}
-	step := waiting{At: d.At + firstChangeStep, Transaction: d.Transaction, Account: d.Account}
-	for _, flag := range []byte{flagBefore, flagAfter} {
-		group := partiesHash(change.Motion.flagged(flag))
+	for _, group := range step.concerned() {
 		if g := r.registry.standing(group); g.wasOpened() && g.openedAt < r.block.number() {
 			step.Groups = append(step.Groups, group)
 		}
 	}
-	p, missing, err := proposalOf(r.ctx, r.manager, &change.Motion)
+	p, missing, err := proposalOf(r.ctx, r.manager, &d.Motion)
 	if err != nil || p == nil && missing == nil {
 		return err
 	}
@@ -51,14 +54,8 @@ func (r *blockRun) runDecidedChange(d *decided) error {
 		_, _, err := r.admit(step)
 		return err
 	}
-	address := change.content().Proposal
-	if d.content().Kind == applyVote {
-		return r.applyDecided(&handover{proposal: p, address: address, block: r.block.number()}, change, step)
-	}
-	if mayRun, _, err := r.admit(step); !mayRun {
-		return err
-	}
-	return r.state.object(p, address)
+	step.Contracts = p.Contracts
+	return r.applyDecided(&handover{proposal: p, address: d.content().Proposal, block: r.block.number()}, change, step)
 }
 
 // needsSnapshot reports whether a node with these keys takes the contracts from a snapshot. It does if it joins, or if its own
@@ -67,49 +64,50 @@ func (r *registry) needsSnapshot(h *handover, own []string) bool {
 	return overlaps(own, h.after()) && !(overlaps(own, h.Before) && r.standing(partiesHash(h.Before)).isFinalAfter(h.block-1))
 }
 
-func (r *blockRun) applyDecided(h *handover, change decidedChange, step waiting) (err error) {
+func (r *blockRun) applyDecided(h *handover, change decidedChange, step waiting) error {
+	isVoid, hasVoted, err := r.votesOn(step)
+	if isVoid || err != nil {
+		r.state.setEffect(h.proposal, h.address, void)
+		return err
+	}
 	needsSnapshot := r.registry.needsSnapshot(h, change.Own) || overlaps(change.Own, h.after()) && r.registry.isVoidedSince(change)
-	isHeld := slices.ContainsFunc(step.Groups, func(group common.Hash) bool { return r.held[group].At != 0 })
 	var received *receivedSnapshot
-	if needsSnapshot && !isHeld {
-		if change.handover == nil {
-			step.Cause, step.Groups = CauseState, []common.Hash{partiesHash(h.after())}
-		} else if change.handover.content().Digest != (common.Hash{}) {
-			if received, step.Name, err = receiveSnapshot(r.ctx, r.manager, &change.handover.Motion, h); err != nil {
-				return err
+	switch {
+	case r.held[partiesHash(h.Before)].At != 0 || r.changing.anyOf(h.Contracts):
+		step.Cause = CauseGroup
+	case needsSnapshot && change.handover == nil:
+		step.Cause, step.Groups = CauseState, []common.Hash{partiesHash(h.after())}
+		// A witness needs its own result, in order to sign the snapshot.
+		if _, err := r.state.applyOwnCopy(h.proposal, h.address, change.Own); err != nil {
+			return err
+		}
+	case needsSnapshot && change.handover.content().Digest != common.Hash{}:
+		if received, step.Name, err = receiveSnapshot(r.ctx, r.manager, &change.handover.Motion, h); err != nil {
+			return err
+		}
+	}
+	switch {
+	case step.Name != nil:
+		step.Cause = CausePayload
+	case hasVoted && step.Cause != CauseState:
+		step.Cause = CauseVote
+	case step.Cause != "" && !h.movesGroup():
+		step.Groups = nil
+	}
+	switch {
+	case step.Cause != "":
+		return r.wait(step)
+	case !needsSnapshot:
+		_, err = r.state.applyOwnCopy(h.proposal, h.address, change.Own)
+	case received == nil:
+		r.state.setEffect(h.proposal, h.address, void)
+	default:
+		err = received.adopt(r.state, received.contracts)
+		if !h.isImport() && !overlaps(change.Own, h.Before) {
+			for _, contract := range h.Contracts {
+				r.state.setFlag(key(onTrustKey, contract[:]), true)
 			}
 		}
 	}
-	mayRun, isVoid, err := r.admit(step)
-	switch {
-	case err != nil:
-		return err
-	case isVoid, mayRun && needsSnapshot && received == nil:
-		r.state.setEffect(h.proposal, h.address, void)
-	case mayRun && needsSnapshot:
-		return received.adopt(r.state, received.contracts)
-	case mayRun, step.Cause == CauseState: // a witness needs its own result, in order to sign the snapshot
-		if _, err := r.state.applyOwnCopy(h.proposal, h.address, change.Own); err != nil || change.isOwn() {
-			return err
-		}
-		return r.state.showToAbsent(h)
-	}
-	return nil
-}
-
-// showToAbsent gives a party that was removed without its vote the proposal's account, so that it can list the change and object.
-func (s *privateState) showToAbsent(h *handover) error {
-	effect, err := s.effect(h.proposal, h.address)
-	if err != nil || effect != applied {
-		return err
-	}
-	if isTaken, err := s.has(key(accountKey, h.address[:])); isTaken || err != nil {
-		return err
-	}
-	s.openProposal(h.proposal, h.address, h.voters())
-	s.setSlot(h.address, outcomeSlot, approved)
-	for _, voter := range h.voters() {
-		s.setSlot(h.address, voteSlot(voter), approved)
-	}
-	return nil
+	return err
 }

@@ -80,12 +80,9 @@ func (c *chain) fetch(ctx context.Context, numbers []uint64) ([]*block, error) {
 	blocks := make([]*block, len(numbers))
 	var candidates []*candidate
 	for i, number := range numbers {
-		var whole types.Block
-		if err := rlp.DecodeBytes(raw[i], &whole); err != nil {
-			return nil, fmt.Errorf("block %d: %w", number, err)
-		}
-		if whole.NumberU64() != number {
-			return nil, fmt.Errorf("block %d: geth answered block %d", number, whole.NumberU64())
+		whole, err := decodeBlock(raw[i], number)
+		if err != nil {
+			return nil, err
 		}
 		b := &block{header: whole.Header(), hash: whole.Hash(), size: len(raw[i])}
 		for index, tx := range whole.Transactions() {
@@ -98,10 +95,21 @@ func (c *chain) fetch(ctx context.Context, numbers []uint64) ([]*block, error) {
 	return blocks, c.addPayloads(ctx, candidates)
 }
 
+func decodeBlock(raw []byte, number uint64) (*types.Block, error) {
+	whole := new(types.Block)
+	if err := rlp.DecodeBytes(raw, whole); err != nil {
+		return nil, fmt.Errorf("block %d: %w", number, err)
+	}
+	if whole.NumberU64() != number {
+		return nil, fmt.Errorf("block %d: geth answered block %d", number, whole.NumberU64())
+	}
+	return whole, nil
+}
+
 // maxRecordBytes is enough for a network of 900 members. A validator can put far longer transactions into a block.
 const maxRecordBytes = 128 << 10
 
-// add adds a transaction to its block if it may be a marker, or has a decision of this node's.
+// add adds a transaction to its block if it may be a marker, or may have a decision of this node's; see Executor.admit.
 func (c *chain) add(ctx context.Context, each *candidate) (err error) {
 	b, data := each.block, each.tx.Data()
 	mayBeRecord := each.isMarker() && len(data) > tm.HashBytes && len(data) <= maxRecordBytes
@@ -112,14 +120,14 @@ func (c *chain) add(ctx context.Context, each *candidate) (err error) {
 		b.candidates = append(b.candidates, each)
 		return err
 	}
-	found, err := c.manager.OpenRecord(ctx, data)
+	found, err := c.manager.PeekAtRecord(ctx, data)
 	if found == nil {
 		return err
 	}
 	identity, err := c.manager.Identity(ctx)
 	if m := c.decodeMotion(found.Content, found.Parties); m != nil && err == nil {
 		own := without(m.Parties, without(m.Parties, identity.Keys...)...)
-		b.decisions = append(b.decisions, &decided{*m, found.Signers, found.Secret, own, each.at, each.tx.Hash(), each.account})
+		b.decisions = append(b.decisions, &decided{*m, found.Signers, nil, own, each.at, each.tx.Hash(), each.account, data})
 	}
 	return err
 }

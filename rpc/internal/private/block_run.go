@@ -1,6 +1,7 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -18,25 +19,30 @@ import (
 type blockRun struct {
 	*ledger
 	*results
-	ctx     context.Context
-	block   *block
-	machine *machine
-	manager *tm.Client
-	held    holds // by the steps before the present one
-	ballots map[common.Hash]ballot
-	tracers map[common.Hash]*tracing.Hooks // by marker; those that were used are deleted
+	ctx      context.Context
+	block    *block
+	chain    *chain
+	machine  *machine
+	manager  *tm.Client
+	held     holds          // by the steps before the present one
+	changing waitingChanges // among those steps
+	ballots  map[common.Hash]ballot
+	tracers  map[common.Hash]*tracing.Hooks // by marker; those that were used are deleted
 }
 
 func (l *ledger) newRun(ctx context.Context, c *chain, from pebble.Reader, b *block) *blockRun {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	changing := slices.DeleteFunc(slices.Clone(l.changing), func(h hold) bool { return h.At.block() >= b.number() })
 	held := holds{}
-	for group, h := range l.currentHolds() {
+	for group, h := range l.holds {
 		if h.At.block() < b.number() {
 			held[group] = h
 		}
 	}
 	return &blockRun{
-		ledger: l, results: newResults(newState(from, b.number()-1), &l.registry), ctx: ctx, block: b, manager: c.manager,
-		machine: c.newMachine(ctx, c.ChainConfig(), b.header), held: held, ballots: map[common.Hash]ballot{},
+		ledger: l, results: newResults(newState(from, b.number()-1), &l.registry), ctx: ctx, block: b, chain: c, manager: c.manager,
+		machine: c.newMachine(ctx, c.ChainConfig(), b.header), held: held, changing: changing, ballots: map[common.Hash]ballot{},
 	}
 }
 
@@ -87,7 +93,7 @@ func (r *blockRun) runCandidate(c *candidate) error {
 		return r.runTagged(c, k, data[:taggedBytes], c.payload)
 	}
 	if _, ok := r.registry.keyOf(data, announcementInput(data), r.block.number(), likely); ok {
-		return r.noteAnnouncement(data)
+		return r.noteAnnouncement(c)
 	}
 	return r.runUntagged(c)
 }
@@ -119,6 +125,10 @@ func (r *blockRun) runTagged(c *candidate, k tagKey, name []byte, payload *tm.Pa
 		r.reject(c, k.group, reasonMismatch)
 		return nil
 	}
+	if mustWait, err := r.dependsOnNotice(t); mustWait || err != nil {
+		step.Cause = CauseNotice
+		return errors.Join(err, r.wait(step))
+	}
 	t.Nonce = c.tx.Nonce()
 	return r.execute(c, t, payload.Sender)
 }
@@ -129,8 +139,18 @@ func (r *blockRun) runUntagged(c *candidate) error {
 	if err != nil {
 		return err
 	}
+	isTaken, err := r.journal.takesUntagged(c.tx.Hash())
+	if err != nil {
+		return err
+	}
 	t := c.untagged()
 	switch {
+	case listed == nil && !isTaken:
+		// The payload may arrive at any time, so only its sender's node lets it change the marker's receipt.
+		if c.payload != nil && r.isOwn(c) && (t != nil || c.isMarker()) {
+			r.reject(c, common.Hash{}, map[bool]string{true: reasonMismatch, false: reasonUntagged}[t == nil])
+		}
+		return nil
 	case listed != nil && (t == nil || partiesHash(t.Parties) != common.Hash(listed)):
 		step := c.step(common.Hash(listed))
 		step.Name = c.name()
@@ -151,7 +171,6 @@ func (r *blockRun) runUntagged(c *candidate) error {
 	if g := r.registry.standing(group); g.isFinal() && listed == nil {
 		hasList, err := r.store.hasList(group)
 		if err != nil || hasList || g.needsTagsIn(r.block.number()) {
-			// The payload may arrive at any time, so only its sender's node lets it change the marker's receipt.
 			if r.isOwn(c) {
 				r.reject(c, common.Hash{}, reasonUntagged)
 			}
@@ -186,7 +205,24 @@ func (r *blockRun) admitTransaction(c *candidate, step waiting) (mayRun bool, er
 
 // admit decides whether a step runs now. Otherwise the parties have voided it, or it waits.
 func (r *blockRun) admit(step waiting) (mayRun, isVoid bool, err error) {
-	var hasVoted, isHeld bool
+	isVoid, hasVoted, err := r.votesOn(step)
+	switch {
+	case isVoid || err != nil:
+		return false, isVoid, err
+	case step.Name != nil:
+		step.Cause = CausePayload
+	case hasVoted:
+		step.Cause = CauseVote
+	case r.held[step.Groups[0]].At != 0:
+		step.Cause = CauseGroup
+	default:
+		return true, false, nil
+	}
+	return false, false, r.wait(step)
+}
+
+// votesOn reports whether one of a step's groups has voided it, and whether this node has voted for that.
+func (r *blockRun) votesOn(step waiting) (isVoid, hasVoted bool, err error) {
 	for _, group := range step.Groups {
 		votes, isKnown := r.ballots[group]
 		if !isKnown {
@@ -195,28 +231,16 @@ func (r *blockRun) admit(step waiting) (mayRun, isVoid bool, err error) {
 			}
 			r.ballots[group] = votes
 		}
-		if votes.isVoid(step.At) {
-			return false, true, nil
-		}
-		hasVoted, isHeld = hasVoted || votes.own.has(step.At), isHeld || r.held[group].At != 0
+		isVoid, hasVoted = isVoid || votes.isVoid(step.At), hasVoted || votes.hasVoted(step.At)
 	}
-	switch {
-	case step.Name != nil:
-		step.Cause = CausePayload
-	case step.Cause != "":
-	case hasVoted:
-		step.Cause = CauseVote
-	case isHeld:
-		step.Cause = CauseGroup
-	default:
-		return true, false, nil
-	}
-	return false, false, r.wait(step)
+	return isVoid, hasVoted, nil
 }
 
-// wait holds the groups of a step.
+// wait holds the groups of a step, and the contracts of a change.
 func (r *blockRun) wait(step waiting) error {
-	r.waiting = append(r.waiting, step)
+	if r.waiting = append(r.waiting, step); len(step.Contracts) > 0 {
+		r.changing = append(r.changing, hold{waiting: step, parties: step.After})
+	}
 	for _, group := range step.Groups {
 		if r.held[group].At == 0 {
 			parties, err := r.state.parties(group)
@@ -232,18 +256,23 @@ func (r *blockRun) wait(step waiting) error {
 // errNeedsHeld ends a transaction whose result depends on a group that is held.
 var errNeedsHeld = errors.New("the transaction reads a group that is held")
 
-// execute runs a transaction. It waits instead if it reads a group with more parties that is held.
+// execute runs a transaction. It waits instead if it reads a group with more parties that is held, or a contract whose change of
+// parties waits.
 func (r *blockRun) execute(c *candidate, t *Transaction, sender string) error {
 	group, before := partiesHash(t.Parties), r.state.changes
 	r.machine.check = nil
-	if wider, isHeld := r.held.first(r.block.number(), t.Parties); isHeld {
+	if wider, isHeld := r.held.first(r.block.number(), t.Parties); isHeld || len(r.changing) > 0 {
 		before = maps.Clone(before)
 		r.machine.check = func(g *guard) error { return r.checkReads(g, wider) }
 	}
 	r.machine.tracer = r.tracers[c.tx.Hash()]
 	delete(r.tracers, c.tx.Hash())
 	ran := privateTransaction{Transaction: *t, sender: sender, marker: c.tx.Hash(), index: c.index}
-	receipt, err := r.machine.transaction(r.ctx, r.results, ran)
+	var receipt *Receipt
+	err := r.checkChanging(t, t.To)
+	if err == nil {
+		receipt, err = r.machine.transaction(r.ctx, r.results, ran)
+	}
 	if err == errNeedsHeld {
 		step := c.step(group)
 		r.state.changes, step.Cause = before, CauseGroup
@@ -262,14 +291,35 @@ func (r *blockRun) execute(c *candidate, t *Transaction, sender string) error {
 // one. wider is the first hold among the groups that the transaction can read.
 func (r *blockRun) checkReads(g *guard, wider hold) error {
 	t := g.view.tx
-	mayLackContracts := t.Version < version4 || wider.covers(t.Seen)
+	mayLackContracts := wider.At != 0 && t.Version < version4 || wider.covers(t.Seen)
 	for address, contract := range g.view.visible {
+		if err := r.checkChanging(t, &address); err != nil {
+			return err
+		}
 		if contract != nil && r.held[contract.Parties].At != 0 {
 			return errNeedsHeld
 		}
 		// A contract that has left the group which had it at the block Seen may come back.
-		if mayAppear := mayLackContracts || g.view.moved[address]; contract == nil && mayAppear && g.mayHideContract(address) {
+		if mayAppear := mayLackContracts || wider.At != 0 && g.view.moved[address]; contract == nil && mayAppear && g.mayHideContract(address) {
 			return errNeedsHeld
+		}
+	}
+	return nil
+}
+
+// checkChanging fails if a change that waits may show a transaction another contract at an address, or none.
+func (r *blockRun) checkChanging(t *Transaction, address *common.Address) error {
+	for _, change := range r.changing {
+		if address == nil || !change.names(*address) {
+			continue
+		}
+		var parties []string
+		found, err := r.state.account(*address)
+		if found != nil && err == nil {
+			parties, err = r.state.parties(found.Parties)
+		}
+		if err != nil || isSubset(t.Parties, change.After) || isSubset(t.Parties, parties) && change.mayReplace(parties) {
+			return cmp.Or(err, errNeedsHeld)
 		}
 	}
 	return nil

@@ -63,11 +63,21 @@ func (r *Reader) judgeReads(g *guard, block uint64) error {
 	for address, contract := range g.view.visible {
 		if contract != nil {
 			used = append(used, address)
+		} else if change, isWaiting := r.changeFor(address, block, g.view.tx.Parties); isWaiting {
+			return r.agreement.errHeld(change)
 		} else if isHeld && !g.view.tx.IsTrial && g.mayHideContract(address) {
 			return r.agreement.errHeld(wider)
 		}
 	}
 	return r.agreement.Judge(block, Scope{Addresses: used})
+}
+
+// changeFor returns the waiting change that may give some parties a contract at an address.
+func (l *ledger) changeFor(a common.Address, block uint64, parties []string) (hold, bool) {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	change, isWaiting := l.changeOf(a, block)
+	return change, isWaiting && isSubset(parties, change.After)
 }
 
 // Trace runs the private transactions of a block again, with the tracers that are given by their markers' hashes. A tracer

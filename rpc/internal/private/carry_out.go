@@ -24,15 +24,19 @@ func (k *Keeper) changeTasks() (tasks []task) {
 			continue
 		}
 		id, what := p.id(address), fmt.Sprintf("the change of parties %v cannot be carried out", address)
-		if change, ok := k.registry.change(id); ok && change.isOwn() {
+		if change, ok := k.registry.change(id); ok {
 			h := &handover{proposal: p, address: address, block: change.At.block()}
-			if overlaps(identity.Keys, h.witnesses()) && k.awaitsSnapshot(h, change) {
+			carriers := h.witnesses()
+			if change.handover == nil && h.isOrphaned(identity) {
+				carriers = h.after()
+			}
+			if overlaps(identity.Keys, carriers) && k.awaitsSnapshot(h, change) {
 				carry := func(ctx context.Context) error { return k.handOver(ctx, h) }
-				tasks = append(tasks, task{crypto.Keccak256Hash(id[:]), what, k.turnAmong(h.witnesses()), carry})
+				tasks = append(tasks, task{crypto.Keccak256Hash(id[:]), what, k.turnAmong(carriers), carry})
 			}
 			continue
 		}
-		if change, err := k.changes.changeState(state, address); change != ChangeApproved && err == nil {
+		if change, err := k.changeState(state, address, identity); change != ChangeApproved && err == nil {
 			continue
 		}
 		// The new parties become a final group first, which only they can do and see.
@@ -59,8 +63,8 @@ func (k *Keeper) applyApproved(ctx context.Context, p *proposal, address common.
 		return err
 	}
 	return k.decide(ctx, m, addProposal, func() bool {
-		change, ok := k.registry.change(m.Decision.Change)
-		return ok && change.isOwn()
+		_, ok := k.registry.change(m.Decision.Change)
+		return ok
 	})
 }
 
@@ -80,10 +84,16 @@ func (k *Keeper) checkChange(ctx context.Context, m *motion, isTrial bool) error
 	if overlaps(identity.Keys, p.after()) && !k.registry.standing(partiesHash(p.after())).isFinal() {
 		return errors.New("the new parties are no final group yet")
 	}
-	if held := k.currentHolds(); held[partiesHash(p.Before)].At != 0 || held[partiesHash(p.after())].At != 0 {
-		return fmt.Errorf("%w, as one of the groups is held", errBehind) // the change would hold the other group too
+	if _, isDecided := k.registry.change(m.Decision.Change); isDecided {
+		return errors.New("the change has been carried out")
 	}
-	if err := k.checkNoCollision(state, p, address); err != nil {
+	k.lock.RLock()
+	isHeld := k.holds[partiesHash(p.Before)].At != 0 || k.changing.anyOf(p.Contracts)
+	k.lock.RUnlock()
+	if isHeld {
+		return fmt.Errorf("%w, as the contracts are held", errBehind)
+	}
+	if err := cmp.Or(k.checkNoneTaken(p), k.checkNoCollision(state, p, address)); err != nil {
 		return localError{err}
 	}
 	if isTrial {
@@ -95,15 +105,18 @@ func (k *Keeper) checkChange(ctx context.Context, m *motion, isTrial bool) error
 	return nil
 }
 
-// checkNoCollision refuses a change that would take the addresses of another group's contracts, now or by its range of nonces.
-func (k *Keeper) checkNoCollision(state *privateState, p *proposal, address common.Address) error {
-	identity, network := k.manager.LastIdentity(), k.chain.ChainConfig().ChainID
+func (k *Keeper) checkNoneTaken(p *proposal) error {
 	for _, contract := range p.Contracts {
-		parties, err := k.writableParties(contract)
-		if err == nil && !overlaps(identity.Keys, p.Before) && !slices.Equal(parties, p.after()) && len(identity.Departed(parties)) == 0 {
-			return fmt.Errorf("this node has %v already, with %s", contract, tm.JoinWithAnd(parties))
+		if err := k.checkNotTaken(k.manager.LastIdentity(), p, contract); err != nil {
+			return err
 		}
 	}
+	return nil
+}
+
+// checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces.
+func (k *Keeper) checkNoCollision(state *privateState, p *proposal, address common.Address) error {
+	identity, network := k.manager.LastIdentity(), k.chain.ChainConfig().ChainID
 	if !p.movesGroup() {
 		return nil
 	}
@@ -119,7 +132,7 @@ func (k *Keeper) checkNoCollision(state *privateState, p *proposal, address comm
 // awaitsSnapshot reports whether a member still needs the state of a change's contracts.
 func (k *Keeper) awaitsSnapshot(h *handover, change decidedChange) bool {
 	identity := k.manager.LastIdentity()
-	if k.registry.ballot(partiesHash(h.after()), nil).isVoid(change.At + firstChangeStep) {
+	if k.registry.ballot(partiesHash(h.after()), nil).isVoid(change.step()) {
 		return false
 	}
 	return slices.ContainsFunc(without(h.after(), change.received...), func(party string) bool {
@@ -132,14 +145,23 @@ func (k *Keeper) awaitsSnapshot(h *handover, change decidedChange) bool {
 	})
 }
 
+// isOrphaned reports whether all that could hand the contracts over have left the network. The new parties then end the change.
+func (h *handover) isOrphaned(identity *tm.Identity) bool {
+	return !overlaps(identity.Keys, h.witnesses()) &&
+		!slices.ContainsFunc(h.witnesses(), func(witness string) bool { return identity.IsMember(identity.PresentKey(witness)) })
+}
+
 // ownSnapshot returns the snapshot that this witness signs for a change, or nil if the change is void.
 func (k *Keeper) ownSnapshot(h *handover, state *privateState) (*snapshot, error) {
 	change, _ := k.registry.change(h.id(h.address))
-	at, held := change.At+firstChangeStep, k.currentHolds()
-	for _, parties := range [][]string{h.Before, h.after()} {
-		if first := held[partiesHash(parties)]; first.At != 0 && (first.At < at || first.At == at && first.Cause != CauseState) {
-			return nil, errBehind
-		}
+	if !overlaps(change.Own, h.witnesses()) {
+		return nil, nil
+	}
+	var ran record // from the same snapshot as the state
+	if _, err := load(state.from, key(blockKey, number(h.block)), &ran); err != nil {
+		return nil, err
+	} else if slices.ContainsFunc(ran.Waiting, func(w waiting) bool { return w.At == change.step() && w.Cause != CauseState }) {
+		return nil, errBehind
 	}
 	h.isLeaving = !overlaps(change.Own, h.after())
 	digest, isKnown, err := h.digest(state)
@@ -188,7 +210,7 @@ func (k *Keeper) handOver(ctx context.Context, h *handover) error {
 // members.
 func (k *Keeper) checkHandover(ctx context.Context, m *motion, isTrial bool) error {
 	change, ok := k.registry.change(m.Decision.Change)
-	if !ok || !change.isOwn() {
+	if !ok {
 		return errNotApproved
 	}
 	p, _, err := proposalOf(ctx, k.manager, &change.Motion)
@@ -196,7 +218,8 @@ func (k *Keeper) checkHandover(ctx context.Context, m *motion, isTrial bool) err
 		return cmp.Or(err, errBehind)
 	}
 	h := &handover{proposal: p, address: change.content().Proposal, block: change.At.block()}
-	if !slices.Equal(m.Parties, union(h.after(), h.witnesses())) || !overlaps(m.voters(), h.witnesses()) {
+	endsOrphan := m.Decision.Digest == (common.Hash{}) && h.isOrphaned(k.manager.LastIdentity())
+	if !slices.Equal(m.Parties, union(h.after(), h.witnesses())) || !overlaps(m.voters(), h.witnesses()) && !endsOrphan {
 		return errors.New("a handover needs the new parties, and those that have the state")
 	}
 	expected := m.Decision.Digest
@@ -209,6 +232,11 @@ func (k *Keeper) checkHandover(ctx context.Context, m *motion, isTrial bool) err
 	}
 	if expected != m.Decision.Digest {
 		return fmt.Errorf("the parties' states differ at block %d", h.block)
+	}
+	if change.handover == nil && expected != (common.Hash{}) { // another group may have got one of the addresses since the change
+		if err := k.checkNoneTaken(p); err != nil {
+			return localError{err}
+		}
 	}
 	if isTrial || expected == (common.Hash{}) {
 		return nil
@@ -227,15 +255,4 @@ func (k *Keeper) ownDigest(h *handover) (digest common.Hash, _ error) {
 		digest = own.digest()
 	}
 	return digest, err
-}
-
-// Object undoes a change that has removed this node as absent; see privateState.object. It returns nil for a change of an earlier
-// version, which takes the objection as a vote.
-func (k *Keeper) Object(ctx context.Context, address common.Address) (*common.Hash, error) {
-	p := k.proposalAt(&address)
-	if p == nil || !p.isTagged {
-		return nil, nil
-	}
-	hash, err := k.publishAlone(ctx, k.chain.newMotion(decision{Kind: objection, Change: p.id(address)}, p.parties(), nil))
-	return &hash, err
 }

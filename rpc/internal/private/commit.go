@@ -204,14 +204,15 @@ func (s *store) undoAtOnce(from, to head, isNewChain bool, touched map[common.Ad
 	return to, nil
 }
 
-// missing returns the key for a payload that the transaction manager did not have. Half of its hash identifies it.
+// missing returns the key for a payload that the transaction manager did not have. The shortest name of a payload, that in an
+// announcement, identifies it.
 func missing(payload []byte, block uint64) []byte {
-	return key(missingKey, payload[:32], number(block))
+	return key(missingKey, common.RightPadBytes(payload, 32)[:32], number(block))
 }
 
 // arrived marks the blocks that lacked a payload as relevant, and returns them.
 func (s *store) arrived(batch *pebble.Batch, payload []byte) (blocks []uint64, err error) {
-	err = each(s.db, key(missingKey, payload[:32]), nil, func(at, _ []byte) (bool, error) {
+	err = each(s.db, key(missingKey, payload[:taggedBytes-announcedBytes]), nil, func(at, _ []byte) (bool, error) {
 		block := at[len(at)-8:]
 		blocks = append(blocks, binary.BigEndian.Uint64(block))
 		return true, batch.Set(key(relevantKey, block), nil, nil)
@@ -233,25 +234,18 @@ func (s *store) next(after head) (uint64, error) {
 
 // records visits the blocks with private transactions, the latest first, until visit returns false.
 func (s *store) records(from uint64, visit func(block uint64, found *record) (bool, error)) error {
-	found, err := s.db.NewIter(&pebble.IterOptions{LowerBound: key(blockKey), UpperBound: key(blockKey, number(from+1))})
-	if err != nil {
-		return err
-	}
-	for valid, more := found.Last(), true; valid && more && err == nil; valid = found.Prev() {
-		var value []byte
-		var decoded record
-		if value, err = found.ValueAndErr(); err == nil {
-			if err = rlp.DecodeBytes(value, &decoded); err == nil {
-				more, err = visit(binary.BigEndian.Uint64(found.Key()[1:]), &decoded)
-			}
+	return eachBackward(s.db, key(blockKey), key(blockKey, number(from+1)), func(at, value []byte) (bool, error) {
+		var found record
+		if err := rlp.DecodeBytes(value, &found); err != nil {
+			return false, err
 		}
-	}
-	return errors.Join(err, found.Close())
+		return visit(binary.BigEndian.Uint64(at[1:]), &found)
+	})
 }
 
 // lowerIndexed makes the marks of the indexes end at a block, unless they end before it.
 func (s *store) lowerIndexed(batch *pebble.Batch, block uint64) error {
-	for _, kind := range []byte{indexedKey, untaggedUntilKey} {
+	for _, kind := range []byte{indexedKey, untaggedUntilKey, checkedKey} {
 		var last uint64
 		if _, err := s.load(key(kind), &last); err != nil {
 			return err

@@ -1,6 +1,7 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -47,6 +48,9 @@ var errAway = errors.New("does not answer")
 
 // collect returns the signatures of all voters, this node's included. addAttachment may be nil.
 func (k *Keeper) collect(ctx context.Context, m *motion, addAttachment func() error) (tm.Signatures, error) {
+	if err := k.chain.nameBlock(ctx, m); err != nil {
+		return nil, err
+	}
 	if addAttachment != nil { // payloads stay for ever, so a motion that fails again and again must not leave any
 		m.Decision.Attachment = make([]byte, attachmentNameBytes)
 		if _, err := k.askAll(ctx, m, true); err != nil {
@@ -186,6 +190,9 @@ func (k *Keeper) answer(ctx context.Context, member string, request consentMessa
 	if err == nil && (m == nil || !slices.Contains(m.voters(), member) || !overlaps(identity.Keys, m.voters())) {
 		err = errors.New("the request is no decision of both nodes on this chain")
 	}
+	if err == nil && m.Decision.anchor() == (anchor{}) && identity.Member(member).Version >= version5 {
+		err = errors.New("the request does not name its block's hash")
+	}
 	if err == nil {
 		answer.Signatures, err = k.consent(ctx, m, request.IsTrial)
 	}
@@ -209,6 +216,9 @@ func (k *Keeper) consent(ctx context.Context, m *motion, isTrial bool) (tm.Signa
 	defer cancel()
 	if k.executor.Wait(soon, m.Decision.Block) != nil {
 		return nil, errBehind
+	}
+	if isOfThisChain, err := k.chain.isOfThisChain(ctx, &m.Decision); !isOfThisChain {
+		return nil, cmp.Or(err, fmt.Errorf("this node has another block %d", m.Decision.Block))
 	}
 	absent := m.flagged(flagAbsent)
 	if members := without(absent, k.manager.LastIdentity().Departed(absent)...); len(members) > 0 {
@@ -256,6 +266,9 @@ func (k *Keeper) decide(ctx context.Context, m *motion, addAttachment func() err
 
 // publishAlone publishes a motion that needs only this node's signature.
 func (k *Keeper) publishAlone(ctx context.Context, m *motion) (common.Hash, error) {
+	if err := k.chain.nameBlock(ctx, m); err != nil {
+		return common.Hash{}, err
+	}
 	signatures, err := k.manager.SignRecord(ctx, m.Decision.encode(), m.Parties)
 	if err != nil {
 		return common.Hash{}, err

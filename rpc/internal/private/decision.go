@@ -1,6 +1,8 @@
 package private
 
 import (
+	"context"
+	"encoding/binary"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -22,6 +24,7 @@ const (
 
 func positionOf(block uint64, step int) position { return position(block<<stepBits | uint64(step)) }
 func (p position) block() uint64                 { return uint64(p) >> stepBits }
+func (p position) isTransaction() bool           { return p&firstChangeStep == 0 }
 func (p position) bytes() []byte                 { return number(uint64(p)) }
 
 // A span is a range of positions with both ends. The zero value is empty.
@@ -36,16 +39,19 @@ const (
 	checkpoint = 3 // fixes the past of a group that began without tags
 	applyVote  = 4 // makes an approved change of parties take effect
 	handedOver = 5 // fixes the state with which contracts reach their new parties
-	objection  = 6 // of a party that a change has removed as absent
+	objection  = 6 // a node's refusal of a change that has removed it as absent
 	voidVote   = 7 // one party's vote to go on without some payloads
 	retirement = 8 // a node's note to itself that its former keys decide nothing alone, as they may be stolen
+	acceptance = 9 // a node's consent to a change that has removed it as absent
+	lastKind   = acceptance
 )
 
 // Flags of a decision's parties.
 const (
-	flagAbsent = 1 << iota // is not asked, as it is no member
-	flagBefore             // is a party before a change
-	flagAfter              // is a party after it
+	flagAbsent   = 1 << iota // is not asked, as it is no member
+	flagBefore               // is a party before a change
+	flagAfter                // is a party after it
+	flagExpelled             // is absent from a wide vote
 )
 
 // decisionLifetime is the number of blocks within which signatures must reach the chain. They rest on the signers' state, so
@@ -57,9 +63,10 @@ type decision struct {
 	Kind  uint8
 	Chain [8]byte // start of the genesis block's hash
 	Block uint64  // whose state the signers have checked
-	// Number counts the secrets of a group, or the votes of a party in it, so that no record counts twice.
+	// Number counts the secrets of a group, or the votes of a party in it, so that no record counts twice. An acceptance has the
+	// position of its change here.
 	Number     uint64
-	Span       span           // to void
+	Span       span           // to void; see also anchor
 	Proposal   common.Address // of a change
 	Change     common.Hash    // see proposal.id
 	Digest     common.Hash    // of a snapshot; zero for a change that has turned out void
@@ -80,6 +87,51 @@ func (d *decision) encode() []byte {
 	return content
 }
 
+// An anchor is the start of the hash of a decision's Block, so that the decision counts on no other chain, such as one that a
+// restore has continued in another way. Decisions that nodes of version 4 have asked for have the zero anchor.
+type anchor [16]byte
+
+// anchor returns the decision's anchor. Nodes of version 4 cannot read a decision with more fields, so it is in a field that the
+// decision's kind has no other use for.
+func (d *decision) anchor() anchor {
+	if d.Kind == voidVote {
+		return anchor(d.Change[:])
+	}
+	return anchor(slices.Concat(d.Span.First.bytes(), d.Span.Last.bytes()))
+}
+
+func (d *decision) setAnchor(a anchor) {
+	if d.Kind == voidVote {
+		copy(d.Change[:], a[:])
+	} else {
+		d.Span = span{position(binary.BigEndian.Uint64(a[:8])), position(binary.BigEndian.Uint64(a[8:]))}
+	}
+}
+
+func (c *chain) anchorOf(ctx context.Context, block uint64) (anchor, error) {
+	header, err := headerAt(ctx, c.geth, block)
+	if err != nil {
+		return anchor{}, err
+	}
+	return anchor(header.Hash().Bytes()), nil
+}
+
+// nameBlock gives a motion the anchor of its block.
+func (c *chain) nameBlock(ctx context.Context, m *motion) error {
+	a, err := c.anchorOf(ctx, m.Decision.Block)
+	m.Decision.setAnchor(a)
+	return err
+}
+
+// isOfThisChain reports whether a decision's anchor, if it has one, is that of a block which this node has.
+func (c *chain) isOfThisChain(ctx context.Context, d *decision) (bool, error) {
+	if d.anchor() == (anchor{}) {
+		return true, nil
+	}
+	own, err := c.anchorOf(ctx, d.Block)
+	return own == d.anchor(), err
+}
+
 // newMotion returns a motion that needs the signatures of all parties but the absent ones.
 func (c *chain) newMotion(d decision, parties, absent []string) *motion {
 	d.Chain, d.Flags = c.id(), make([]byte, len(parties))
@@ -95,7 +147,7 @@ func (c *chain) decodeMotion(content []byte, parties []string) *motion {
 	if rlp.DecodeBytes(content, d) != nil || d.Chain != c.id() || len(d.Flags) != len(parties) || !isSet(parties) {
 		return nil
 	}
-	if needsAttachment := d.Kind == checkpoint || d.Kind == applyVote || d.Digest != (common.Hash{}); needsAttachment &&
+	if needsAttachment := d.Kind == checkpoint || d.Kind == applyVote || d.Kind == acceptance || d.Digest != (common.Hash{}); needsAttachment &&
 		len(d.Attachment) != attachmentNameBytes {
 		return nil
 	}
@@ -132,11 +184,13 @@ type decided struct {
 	At          position // of the record
 	Transaction common.Hash
 	Account     common.Address // that sent the record
+
+	record []byte // until it has been verified
 }
 
 func (d *decided) content() *decision { return &d.Motion.Decision }
 
-// isOwn reports whether this node has signed. Nothing that rewrites results binds a node that has not.
+// isOwn reports whether this node has signed. Only then does a decision bind it.
 func (d *decided) isOwn() bool { return overlaps(d.Own, d.Signers) }
 
 // isUnanimous reports whether all voters have signed, and recently enough.

@@ -28,7 +28,7 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	x.running.Lock()
 	defer x.running.Unlock()
 	from := x.head
-	if err := x.learn(b); err != nil || x.head != from {
+	if err := x.learn(ctx, b); err != nil || x.head != from {
 		return cmp.Or(err, errStartOver)
 	}
 	if len(b.decisions) > 0 {
@@ -36,12 +36,16 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	}
 	to := head{Number: b.number(), Hash: b.hash, Scanned: max(b.number(), x.head.Scanned)}
 	if len(b.candidates) == 0 && len(x.registry.stepsIn(b.number())) == 0 {
+		var err error
 		x.lock.Lock()
+		if x.isAtNewBlock(to.Number) {
+			err = x.noteChecked(head{Number: to.Number, Hash: to.Hash})
+		}
 		x.setHead(to, b.header)
 		x.publish(Block{Number: to.Number, Hash: to.Hash}) // subscribers also wait for its public logs
 		x.lock.Unlock()
 		x.agreement.blockRan(nil)
-		return x.saveHead()
+		return errors.Join(err, x.saveHead())
 	}
 	r := x.newRun(ctx, x.chain, x.store.db, b)
 	if err := r.run(); err != nil {
@@ -67,7 +71,11 @@ func (x *Executor) commit(r *blockRun, to head, before *record, sync bool) error
 	if err != nil {
 		return err
 	}
-	if err := x.moveTo(to, r, stored, before, changed); err != nil {
+	isNew := before == nil && x.isAtNewBlock(to.Number)
+	if isNew || r.block.number() <= x.checked {
+		err = x.checkBlock(r.block.number(), stored)
+	}
+	if err = cmp.Or(err, x.moveTo(to, r, stored, before, changed, isNew && err == nil)); err != nil {
 		return fatal{err} // the store is ahead of the cache
 	}
 	x.agreement.blockRan(changed)
@@ -78,9 +86,14 @@ func (x *Executor) commit(r *blockRun, to head, before *record, sync bool) error
 }
 
 // moveTo makes the committed results of a block visible.
-func (x *Executor) moveTo(to head, r *blockRun, stored, before *record, changed []common.Address) error {
+func (x *Executor) moveTo(to head, r *blockRun, stored, before *record, changed []common.Address, isChecked bool) error {
 	x.lock.Lock()
 	defer x.lock.Unlock()
+	if isChecked {
+		if err := x.noteChecked(head{Number: to.Number, Hash: to.Hash}); err != nil {
+			return err
+		}
+	}
 	for _, contract := range changed {
 		if _, isChanged := r.state.changes[string(key(accountKey, contract[:]))]; isChanged {
 			if err := x.directory.update(r.state, contract); err != nil {

@@ -3,6 +3,9 @@ package private
 import (
 	"cmp"
 	"context"
+	"errors"
+	"maps"
+	"sync/atomic"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -25,26 +28,30 @@ const syncedWithin = 20
 // Executor follows the chain, and runs its private transactions. It is safe for concurrent use.
 type Executor struct {
 	*ledger
-	chain      *chain
-	geth       *rpc.Client
-	manager    *tm.Client
-	agreement  *agreement // must be called without the ledger's lock
-	onDecision func()     // called after a block that may make a decision or a handover due
-	path       string     // of the store
-	always     []string   // see Settings
+	chain           *chain
+	geth            *rpc.Client
+	manager         *tm.Client
+	agreement       *agreement    // must be called without the ledger's lock
+	onDecision      func()        // called after a block that may make a decision or a handover due
+	wake            chan struct{} // of follow
+	isCurrent       atomic.Bool   // the node has had the payloads of all members that answer, since follow last looked
+	always          []string      // see Settings
+	excludesEarlier func() bool   // see Settings
 
 	// Only follow uses these fields.
-	arrived     *uint64       // cursor of the arrivals
-	arriving    chan arrivals // the answer to the open request for arrivals, if any
-	saved       time.Time     // when the head was last saved
-	compared    time.Time     // when the parties were last asked for missing payloads
-	resumeFrom  uint64        // first block whose waiting steps may be able to run, or 0
-	served      uint64        // see noteServed
-	alwaysSince uint64        // see loadAlwaysSince
+	arrived        *uint64       // cursor of the arrivals
+	arriving       chan arrivals // the answer to the open request for arrivals, if any
+	saved          time.Time     // when the head was last saved
+	compared       time.Time     // when the parties were last asked for missing payloads
+	resumeFrom     uint64        // first block whose waiting steps may be able to run, or 0
+	untaggedNeeded time.Time     // when payloads without tags were last needed
+	served         uint64        // see noteServed
+	alwaysSince    uint64        // see loadAlwaysSince
 
 	// The ledger's lock guards these fields too.
-	rerunFrom   uint64 // first block to run again, or 0
-	subscribers map[chan Block]bool
+	rerunFrom    uint64 // first block to run again, or 0
+	subscribers  map[chan Block]bool
+	acknowledged map[common.Hash]bool // groups that the guard has stopped, and that are to go on
 }
 
 // setProblem records why no block runs.
@@ -61,16 +68,32 @@ func (x *Executor) IsSyncing() bool {
 	return !x.synced
 }
 
-// endSyncing is called while the node has the payloads of all members that answer. It ends syncing if the chain has run too.
-func (x *Executor) endSyncing(ctx context.Context) {
-	if !x.IsSyncing() {
-		return
+// noteCurrent is called while the node has the payloads of all members that answer.
+func (x *Executor) noteCurrent() {
+	if x.IsSyncing() {
+		x.isCurrent.Store(true)
+		wake(x.wake)
 	}
-	latest, err := x.chain.height(ctx)
+}
+
+// serveUpToHead lets the gate serve the blocks that have run, and ends syncing, unless the node is still behind.
+func (x *Executor) serveUpToHead(ctx context.Context) error {
+	if isCurrent := x.isCurrent.Swap(false); !x.synced && !isCurrent || min(x.head.Number, x.present) < x.needed(0) {
+		return nil
+	}
+	if !x.synced {
+		if latest, err := x.chain.height(ctx); err != nil || x.head.Number+syncedWithin < latest {
+			return err
+		}
+	}
+	if err := x.checkUpToHead(ctx); err != nil || x.synced {
+		return err
+	}
 	x.lock.Lock()
 	defer x.lock.Unlock()
-	x.synced = err == nil && x.head.Number+syncedWithin >= latest
+	x.synced = true
 	x.wakeWaiters()
+	return nil
 }
 
 // Wait returns once the block has run and the node is not syncing.
@@ -126,6 +149,14 @@ func (x *Executor) setHead(to head, latest *types.Header) {
 // rollBack undoes the blocks after the given one.
 func (x *Executor) rollBack(block uint64, isNewChain bool) error {
 	if isNewChain {
+		// Undo before the decisions are forgotten: a process that is killed between the two does both again.
+		kept, err := x.lastUndecided(block)
+		if err = errors.Join(err, x.forgetServed(block)); err == nil {
+			block, err = kept, x.undoFrom(kept+1)
+		}
+		if err != nil {
+			return err
+		}
 		if err := x.forgetDecisions(block); err != nil {
 			return fatal{err} // the registry may differ from the store
 		}
@@ -171,6 +202,8 @@ func (x *Executor) undo(block uint64, isNewChain bool) ([]common.Address, error)
 	for _, each := range undone {
 		x.publish(each)
 	}
+	x.checked = min(x.checked, block)
+	maps.DeleteFunc(x.differing, func(_ common.Hash, first uint64) bool { return first > block })
 	x.synced = x.synced && block+syncedWithin >= x.head.Number
 	x.setHead(to, nil)
 	return changed, nil

@@ -1,7 +1,6 @@
 package private
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -40,7 +39,8 @@ type consortium struct {
 	contracts []common.Address
 	markers   []*types.Transaction
 	answers   map[string]string
-	changed   []string // answers that differ from an earlier one
+	askedAt   map[string]uint64 // the latest block when a question was first answered
+	changed   []string          // answers that differ from an earlier one
 	counts    map[string]int
 }
 
@@ -52,7 +52,8 @@ type backup struct {
 func newConsortium(n *network, seed uint64) *consortium {
 	c := &consortium{
 		network: n, Rand: rand.New(rand.NewPCG(seed, 0)), nodes: map[string]*Node{}, stops: map[string]func(){}, stores: map[string]string{},
-		backups: map[string]backup{}, everHad: map[string]map[string]*tm.Payload{}, answers: map[string]string{}, counts: map[string]int{},
+		backups: map[string]backup{}, everHad: map[string]map[string]*tm.Payload{}, answers: map[string]string{},
+		askedAt: map[string]uint64{}, counts: map[string]int{},
 	}
 	for party := range n.managers {
 		c.everHad[party] = map[string]*tm.Payload{}
@@ -71,8 +72,10 @@ func (c *consortium) startWith(party, store string) {
 
 func (c *consortium) copyOf(store string) string {
 	folder := c.TempDir()
-	if err := os.CopyFS(folder, os.DirFS(store)); err != nil {
-		c.Fatal(err)
+	for _, suffix := range []string{"", journalSuffix} {
+		if err := os.CopyFS(folder+suffix, os.DirFS(store+suffix)); err != nil {
+			c.Fatal(err)
+		}
 	}
 	return folder
 }
@@ -91,14 +94,21 @@ func (c *consortium) restore(party string) *Node {
 		m.payloads = map[string]*tm.Payload{}
 		maps.Copy(m.payloads, c.backups[party].payloads)
 	})
-	c.startWith(party, c.copyOf(cmp.Or(c.backups[party].store, c.TempDir())))
+	if store := c.backups[party].store; store != "" {
+		c.startWith(party, c.copyOf(store))
+	} else {
+		c.startWith(party, c.TempDir())
+	}
 	return c.nodes[party]
 }
 
-// rebuild starts a party without its private state.
+// rebuild starts a party without its private state, as a repair does.
 func (c *consortium) rebuild(party string) *Node {
 	c.stops[party]()
-	c.startWith(party, c.TempDir())
+	if err := os.RemoveAll(c.stores[party]); err != nil {
+		c.Fatal(err)
+	}
+	c.startWith(party, c.stores[party])
 	return c.nodes[party]
 }
 
@@ -220,7 +230,9 @@ func (c *consortium) record(answer any, question ...any) {
 	if before, wasAsked := c.answers[key]; wasAsked && before != text {
 		c.changed = append(c.changed, fmt.Sprintf("%swas %s\n is %s", key, before, text))
 	}
-	c.answers[key] = text
+	if c.answers[key] = text; c.askedAt[key] == 0 {
+		c.askedAt[key], _ = c.chain.Client().BlockNumber(c.Context())
+	}
 }
 
 // observe asks the honest nodes about some blocks, and returns the number of refusals.

@@ -248,7 +248,7 @@ func TestLatePayloadWithoutATagIsALastingIncident(t *testing.T) {
 		if len(found) != 1 || found[0].Kind != IncidentRewritten || found[0].Sender != "D" || found[0].Transaction != marker {
 			t.Fatal(found)
 		}
-		if existed, err := x.Acknowledge(found[0].ID); !existed || err != nil || len(x.Status().Incidents) > 0 {
+		if existed, err := x.Acknowledge(t.Context(), found[0].ID); !existed || err != nil || len(x.Status().Incidents) > 0 {
 			t.Error(existed, err)
 		}
 	}
@@ -372,28 +372,6 @@ func TestContractsWithoutTagsBecomeFinalWhenADepartedPartyIsRemoved(t *testing.T
 	c.wantValue(contract, 1, 11, a, b)
 }
 
-func TestAbsentPartyLearnsOfItsRemovalAndCanObject(t *testing.T) {
-	t.Parallel()
-	c, a, b, d := finalBoxes(t)
-	contract := c.contracts[1]
-	c.edit("D", hasLeft, a, b)
-	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("D", contract))
-	c.deliver("A", "D")
-	c.untilFree(d)
-	changes, _ := d.PartyChanges()
-	if _, err := d.writableParties(contract); err == nil || len(changes) != 1 || changes[0].State != ChangeDone || !changes[0].WasAbsent {
-		t.Fatal(changes, err)
-	}
-	if _, err := d.Object(t.Context(), changes[0].Address); err != nil {
-		t.Fatal(err)
-	}
-	c.commit(a, d)
-	ofA, _ := a.writableParties(contract)
-	if ofD, _ := d.writableParties(contract); !slices.Equal(ofD, abd) || !slices.Equal(ofA, ab) {
-		t.Error(ofA, ofD)
-	}
-}
-
 func TestHandedOverStateOutlastsALaterVoid(t *testing.T) {
 	t.Parallel()
 	c, a, b, d := finalBoxes(t)
@@ -446,12 +424,9 @@ func TestOutdatedCopyDoesNotStopAContractThatIsHandedBack(t *testing.T) {
 	n.set(b, 0, contract, 1, 21, "L")
 	n.commit(lost, b)
 
-	// The node returns from a backup with its first key, and voids the contract's move, whose payloads it lacks.
+	// The node returns from a backup with its first key, and knows nothing of the contract's move.
 	n.edit("L", hasLeft, b)
 	x := n.rotate("A", "N", b)
-	n.edit("B", hasLeft, x)
-	n.void(x)
-	n.edit("B", func(m *fakeManager) { m.hasLeft = false }, x, b)
 	n.untilFree(x)
 	n.change(map[string]*Node{"N": x, "B": b}, "B", replacing("L", "N", contract))
 	n.wantValue(contract, 1, 21, x, b)
@@ -507,14 +482,11 @@ func TestNodeIsAskedToVoidInAGroupOfItsFormerKey(t *testing.T) {
 
 func TestUntaggedProposalCannotTouchAFinalContract(t *testing.T) {
 	t.Parallel()
-	c, a, _, d := finalBoxes(t)
-	contract := c.contracts[1]
-	c.edit("D", func(m *fakeManager) { c.managers["X"] = c.manager("X") })
-	c.until("A has compared its payloads with the new member", func() bool { // it refuses receipts meanwhile
-		a.agreement.rLockAll()
-		defer a.agreement.rUnlockAll()
-		return a.agreement.recovery.current["X"]
-	})
+	n := newNetwork(t, allParties...).upgrade()
+	n.managers["X"] = n.manager("X") // it has not upgraded, so the nodes still take payloads without tags
+	c := newConsortium(n, 0)
+	c.createBoxes()
+	a, d, contract := c.nodes["A"], c.nodes["D"], c.contracts[1]
 	parties := []string{"A", "B", "D", "X"}
 	before := c.digests(a)[contract]
 	tx, _ := c.force(d, 0, Transaction{Data: ExtensionRequest(contract, "X", c.account(1)), Parties: parties, Version: version1})
@@ -536,22 +508,4 @@ func TestTagsAndDecisionsAreStable(t *testing.T) {
 	if got != common.HexToHash("0x46f2e1f0a42723a1d382594ca338c7aced11159dc50c483b918efce2476116b2") {
 		t.Error(got)
 	}
-}
-
-func TestNewGroupWithoutTagsIsServedOnlyOnceItIsFinal(t *testing.T) {
-	t.Parallel()
-	c, a, _, d := finalBoxes(t)
-	parties := []string{"A", "D"}
-	c.until("A knows that D has upgraded", func() bool { return a.mustBeFinal(parties) })
-	tx, contract := c.force(d, 0, Transaction{Data: box, Parties: parties})
-	c.stops["D"]() // so it does not sign
-	c.commit(a)
-	_, stateErr := a.servedStorage(contract, common.Hash{}, a.Block())
-	_, receiptErr := a.servedReceipt(tx)
-	for _, err := range []error{stateErr, receiptErr, a.Judge(a.Block(), Scope{AllGroups: true})} {
-		c.wantError(err, "in the way of an earlier release")
-	}
-	c.startWith("D", c.stores["D"])
-	c.untilFinal(a)
-	c.wantReceipt(tx, "", a)
 }

@@ -55,6 +55,7 @@ func (x *Executor) follow(ctx context.Context, onReady func()) error {
 		}
 		select {
 		case <-heads:
+		case <-x.wake:
 		case <-ended:
 			subscription = nil
 		case <-time.After(x.pause()):
@@ -75,7 +76,10 @@ func (x *Executor) step(ctx context.Context) (hasMore bool, err error) {
 		return false, err
 	}
 	if hasMore, err = x.resume(ctx); err == nil {
-		err = errors.Join(x.noteServed(), x.noteUpgraded())
+		err = x.serveUpToHead(ctx)
+	}
+	if err == nil {
+		err = errors.Join(x.noteServed(), x.endUntagged())
 	}
 	return hasMore || x.head.Number < x.present, err
 }
@@ -95,6 +99,13 @@ func (x *Executor) prepare(ctx context.Context) error {
 		return fatal{err}
 	}
 	hash := genesis.Hash()
+	last, err := x.journal.bind(hash)
+	if err != nil {
+		return fatal{err}
+	}
+	x.lock.Lock()
+	x.lastServed, x.checked = last, min(x.checked, last.Number, x.head.Number)
+	x.lock.Unlock()
 	x.chain.genesis.Store(&hash)
 	if err = x.store.completeLogIndex(); err != nil {
 		return err

@@ -42,8 +42,9 @@ func (g *guard) noCode(a common.Address) {
 	if !g.running || g.colliding != nil {
 		return
 	}
-	if hidden := g.view.hidden[a]; hidden != nil && !hidden.isProposal() && g.foreign == nil {
-		g.foreign = &a
+	_, isNew := g.creators[a]
+	if !isNew {
+		g.noteForeign(a)
 	}
 	if g.view.tx.Version == version1 || g.isAccount(a) {
 		return
@@ -51,8 +52,14 @@ func (g *guard) noCode(a common.Address) {
 	if !g.hooked {
 		panic(needHooks{})
 	}
-	if _, isNew := g.creators[a]; !isNew {
+	if !isNew {
 		g.unknown = &a
+	}
+}
+
+func (g *guard) noteForeign(a common.Address) {
+	if hidden := g.view.hidden[a]; hidden != nil && !hidden.isProposal() && g.foreign == nil {
+		g.foreign = &a
 	}
 }
 
@@ -115,6 +122,9 @@ const notShared = "where there is no contract that all parties of the transactio
 
 func (g *guard) enterCreation(from, to common.Address) {
 	g.creators[to] = from
+	if must(g.view.contract(from)) != nil {
+		g.view.onTrust[from] = must(g.view.private.has(key(onTrustKey, from[:])))
+	}
 	for creator := range g.ancestors(to) {
 		if must(g.view.contract(creator)) != nil && must(g.view.private.has(childIDOf(to).key(creator))) {
 			g.colliding = &to
@@ -123,18 +133,30 @@ func (g *guard) enterCreation(from, to common.Address) {
 	}
 	// Version 1 recorded no children. Parties that lack such a child will differ, but the child is never overwritten.
 	if must(g.view.contract(to)); g.view.hidden[to] != nil && !g.displaces(from, to) {
-		g.noCode(to)
+		g.noteForeign(to)
 		g.colliding = &to
 	}
 }
 
-// displaces reports whether a new contract of a final group takes the place of a hidden one that is not final. A dishonest party
-// can plant such a contract at any time, in a group that it has made up for its range of nonces, so it must decide nothing.
+// displaces reports whether a new contract of a final group takes the place of a hidden one, which then must decide nothing. A
+// dishonest member can plant a contract that is not final at any time, in a group that it has made up for its range of nonces. And
+// it can hand over a contract that it has invented, at an address which others will use.
 func (g *guard) displaces(creator, a common.Address) bool {
 	v := g.view
 	own := v.registry.standing(v.group)
 	mayBeOldChild := must(newState(v.private.from, own.cutoff).has(key(accountKey, creator[:])))
-	return own.needsTagsIn(v.private.block+1) && !mayBeOldChild && !must(v.registry.isProtected(v.private, a))
+	isInvented := must(v.private.has(key(onTrustKey, a[:]))) && !g.descendsFromTrusted(a)
+	return own.needsTagsIn(v.private.block+1) && !mayBeOldChild && (isInvented || !must(v.registry.isProtected(v.private, a)))
+}
+
+// descendsFromTrusted reports whether a new contract descends from one that this node has taken on trust.
+func (g *guard) descendsFromTrusted(a common.Address) bool {
+	for creator := range g.ancestors(a) {
+		if g.view.onTrust[creator] {
+			return true
+		}
+	}
+	return false
 }
 
 // mayHideContract reports whether a private contract that this node lacks could be at an address that the transaction has used.

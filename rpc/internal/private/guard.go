@@ -243,7 +243,9 @@ func (g *guard) keep() error {
 		} else {
 			after.Parties = private.addGroup(g.view.tx.Parties)
 			after.setMandatory(slices.Concat(g.view.tx.Mandatory, g.inheritedMandatory(a)))
-			g.recordChild(a)
+			if g.recordChild(a); g.descendsFromTrusted(a) {
+				private.setFlag(key(onTrustKey, a[:]), true)
+			}
 		}
 		after.Nonce, after.Code = g.StateDB.GetNonce(a), g.StateDB.GetCodeHash(a)
 		if before == nil || *before != after {
@@ -270,10 +272,10 @@ func (g *guard) makeRoom() error {
 			continue
 		}
 		isProtected, err := v.registry.isProtected(v.private, a)
-		if isProtected {
-			delete(g.touched, a)
-		} else if err == nil && v.tx.Version >= version4 {
+		if err == nil && v.tx.Version >= version4 {
 			err = v.private.erase(a)
+		} else if isProtected {
+			delete(g.touched, a)
 		}
 		if err != nil {
 			return err

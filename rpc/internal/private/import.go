@@ -38,7 +38,7 @@ func (c *Changes) staging() (*privateState, *pebble.DB, error) {
 	c.stagingLock.Lock()
 	defer c.stagingLock.Unlock()
 	if c.staged == nil {
-		opened, err := openStore(c.stagingPath, c.stagingSecret, stagingCache)
+		opened, err := openStore(c.stagingPath, c.stagingSecret, smallCache)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -15,6 +15,7 @@ import (
 // Kinds of incidents.
 const (
 	IncidentRewritten = "rewritten" // results that this node could have served have changed
+	IncidentDiffers   = "differs"   // the guard has stopped a final group; see served.go
 	IncidentLeftOut   = "left_out"  // a new contract lacks a party that all contracts should have
 )
 
@@ -49,7 +50,12 @@ func (s *store) incidents() ([]Incident, error) {
 }
 
 // Acknowledge ends an incident, and reports whether it existed.
-func (x *Executor) Acknowledge(id common.Hash) (bool, error) {
+func (x *Executor) Acknowledge(ctx context.Context, id common.Hash) (bool, error) {
+	for group, incident := range x.differences() {
+		if incident.ID == id {
+			return true, x.acceptDifference(ctx, group)
+		}
+	}
 	all, err := x.store.incidents()
 	for _, incident := range all {
 		if incident.ID == id {
@@ -104,7 +110,8 @@ func (r *record) hasRun(tx common.Hash) bool {
 
 // noteOverruled reports that a decision changes the results from a block on.
 func (x *Executor) noteOverruled(d *decided, block uint64) error {
-	if !x.mayHaveServed(d.Motion.Parties, block) {
+	// The guard watches over what a group has served since it is final.
+	if x.registry.standing(partiesHash(d.Motion.Parties)).isFinalAfter(block-1) || !x.mayHaveServed(d.Motion.Parties, block) {
 		return nil
 	}
 	text := fmt.Sprintf("the parties' decision in %v, which the account %v sent, leaves out what this node has run: results of %s from "+

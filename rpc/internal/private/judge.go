@@ -25,7 +25,7 @@ func (a *agreement) Judge(block uint64, scope Scope) error {
 		err = a.judgeImports(scope.Addresses)
 	}
 	if err == nil && scope.AllGroups {
-		err = cmp.Or(a.judgeUnknown(block), a.judgeNewGroups())
+		err = a.judgeUnknown(block)
 	}
 	if err == nil && (scope.Transaction != nil || scope.WholeBlock) {
 		err = a.judgeTransactions(scope.Transaction, block)
@@ -35,7 +35,9 @@ func (a *agreement) Judge(block uint64, scope Scope) error {
 		if err != nil {
 			return err
 		}
-		if _, isPrivate := a.contracts[address]; !isPrivate {
+		if change, isWaiting := a.changeOf(address, block); isWaiting {
+			err = a.errHeld(change)
+		} else if _, isPrivate := a.contracts[address]; !isPrivate {
 			if err = a.judgeUnknown(block); err != nil {
 				err = refusal(ReasonOf(err), "%v may be a private contract, and %v", address, err)
 			}
@@ -53,7 +55,7 @@ func (a *agreement) Judge(block uint64, scope Scope) error {
 func (a *agreement) KnowsAllContracts() bool {
 	a.rLockAll()
 	defer a.rUnlockAll()
-	return a.hasRun(a.present) && len(a.holds) == 0 && a.judgeUnknown(a.present) == nil
+	return a.hasRun(a.present) && len(a.holds)+len(a.changing) == 0 && a.judgeUnknown(a.present) == nil
 }
 
 // IsNoParty reports whether the node has caught up once, and has neither contracts nor groups.
@@ -90,12 +92,14 @@ var errFetching = refusal(ReasonSyncing,
 	"this node is behind with its private contracts, and fetches transactions from the other parties: try again in a moment")
 
 func (a *agreement) judgeProgress(block uint64) error {
-	needed := max(block, a.head.Scanned)
+	needed := a.needed(block)
 	switch {
 	case a.hasRun(block):
 		return nil
 	case a.problem != nil:
 		return refusal(ReasonFailed, "private transactions stopped at block %d: %s", a.head.Number, a.problem)
+	case a.present < a.needed(0):
+		return refusal(ReasonSyncing, "this node has %d of the %d blocks that it had before: try again in a moment", a.present, a.needed(0))
 	case a.head.Number >= needed:
 		return errFetching
 	}
@@ -113,7 +117,7 @@ func (a *agreement) judgeParties(parties []string, block uint64) error {
 	case h.covers(block):
 		return a.errHeld(h)
 	case a.registry.standing(group).isFinal():
-		return nil
+		return a.judgeServed(group)
 	case a.recovery.isBehindAny(parties):
 		return errFetching
 	}
@@ -121,10 +125,10 @@ func (a *agreement) judgeParties(parties []string, block uint64) error {
 }
 
 func (a *agreement) judgeGroup(parties []string, block uint64) error {
-	if err := cmp.Or(a.judgeParties(parties, block), a.judgeNewGroup(parties)); err != nil {
+	if err := a.judgeParties(parties, block); err != nil {
 		return err
 	}
-	for _, stopped := range a.stopped(maps.Keys(a.differing)) {
+	for _, stopped := range a.stopped(maps.Keys(a.disputed)) {
 		if slices.Equal(a.contracts[stopped.Contract], parties) {
 			return refusal(ReasonStopped, "the group's contract %v is stopped, so this node may lack some of its events: see "+
 				"`quorumkit status`", stopped.Contract)
@@ -137,14 +141,25 @@ func (a *agreement) judgeContract(contract common.Address, block uint64) error {
 	if h, isHeld := a.holdOf(contract, block); isHeld {
 		return a.errHeld(h)
 	}
-	var err error
+	err := a.judgeServed(a.groupsUntil(contract, block)...)
 	if a.isParty(contract) {
-		err = cmp.Or(a.judgeParties(a.contracts[contract], block), a.judgeNewGroup(a.contracts[contract]))
+		err = cmp.Or(err, a.judgeParties(a.contracts[contract], block))
 	}
 	if ReasonOf(err) != ReasonSyncing { // the difference may end with the payloads that are on their way
 		err = cmp.Or(a.judgeDigests(contract), err)
 	}
 	return err
+}
+
+// groupsUntil returns the present group of a contract, and the one that it had after a block if the guard has stopped any.
+func (a *agreement) groupsUntil(contract common.Address, block uint64) []common.Hash {
+	groups := []common.Hash{partiesHash(a.contracts[contract])}
+	if len(a.differing) > 0 {
+		if then, _ := newState(a.store.db, block).account(contract); then != nil {
+			groups = append(groups, then.Parties)
+		}
+	}
+	return groups
 }
 
 func (a *agreement) judgeDigests(contract common.Address) error {
@@ -160,7 +175,7 @@ func (a *agreement) judgeUnknown(block uint64) error {
 	if h, isHeld := a.holds.first(block, nil); isHeld {
 		return a.errHeld(h)
 	}
-	return a.checkComplete(a.mayHaveUntagged())
+	return cmp.Or(a.judgeServed(), a.checkComplete(a.mayHaveUntagged()))
 }
 
 // judgeTransactions judges the result of one transaction of a block, or of all if tx is nil.
@@ -170,7 +185,7 @@ func (a *agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 		return err
 	}
 	for _, w := range found.waiting {
-		if isTransaction := w.At&firstChangeStep == 0; isTransaction && (tx == nil || w.Transaction == *tx) {
+		if w.At.isTransaction() && (tx == nil || w.Transaction == *tx) {
 			return a.errHeld(a.holds[w.Groups[0]])
 		}
 	}
@@ -184,7 +199,9 @@ func (a *agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 		}
 	}
 	if receipt == nil {
-		return a.checkComplete(a.mayHaveUntagged())
+		return cmp.Or(a.judgeLostReceipts(block), a.checkComplete(a.mayHaveUntagged()))
+	} else if err := a.judgeServed(receipt.Group); err != nil {
+		return err
 	}
 	isFinal := a.registry.standing(receipt.Group).isFinal()
 	if !isFinal && receipt.Status != types.ReceiptStatusSuccessful && (receipt.To == nil || a.contracts[*receipt.To] == nil) {
@@ -201,6 +218,22 @@ func (a *agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 		}
 	}
 	return err
+}
+
+// judgeLostReceipts refuses to say that a transaction has no private result, if its block has had some of a group that is stopped.
+func (a *agreement) judgeLostReceipts(block uint64) error {
+	var entry servedBlock
+	if len(a.differing) > 0 {
+		if _, err := a.journal.load(key(servedBlockKey, number(block)), &entry); err != nil {
+			return a.journal.blame(err)
+		}
+	}
+	for _, each := range entry.Groups {
+		if err := a.judgeServed(each.Group); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // judgeHistory refuses to show a contract as empty for the time before this node got it.

@@ -163,7 +163,7 @@ func (k *Keeper) retirementTasks() []task {
 		return nil
 	}
 	return []task{{what: "this node cannot retire its former TM key", carry: func(ctx context.Context) error {
-		if _, err := k.publishAlone(ctx, k.chain.newMotion(decision{Kind: retirement}, union(identity.Keys), identity.Former)); err != nil {
+		if _, err := k.publishAlone(ctx, k.chain.newMotion(decision{Kind: retirement, Block: k.Block()}, union(identity.Keys), identity.Former)); err != nil {
 			return err
 		}
 		return k.awaitChain(ctx, isDone)

@@ -1,23 +1,26 @@
 package private
 
 import (
+	"context"
 	"errors"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
 )
 
 // learn adds a block's decisions to the registry, before the block runs. Some of them concern earlier blocks. If this node has
 // run those in another way, as it can while it rebuilds its state, they are undone.
-func (x *Executor) learn(b *block) error {
+func (x *Executor) learn(ctx context.Context, b *block) error {
 	for _, d := range b.decisions {
-		counted, hasEffect := x.registry.add(d)
-		if !hasEffect {
+		if isAdmitted, err := x.admit(ctx, d); err != nil {
+			return err
+		} else if !isAdmitted {
 			continue
 		}
 		x.resumeFrom = 1
 		// Undo before the decision is stored: a process that is killed between the two does both again.
-		err := x.undoConflicts(counted)
+		err := x.undoConflicts(x.registry.add(d))
 		if err == nil {
 			err = x.store.saveDecision(d)
 		}
@@ -48,10 +51,12 @@ func (x *Executor) undoConflicts(d *decided) error {
 		}
 		first, err := x.firstUntaggedUse(d.Motion.Parties, content.Block)
 		return errors.Join(err, x.store.saveList(&markerList{group, content.Block, own.Markers}), x.undoFor(d, first))
-	case content.Kind == voidVote && d.isOwn() && !x.registry.wasVoidedBefore(group, content.Span, d.At.block()):
+	case content.Kind == voidVote && d.isOwn() && !x.registry.wasVoidedBefore(group, content.Span.First, d.At.block()):
 		if h, isHeld := x.holds[group]; !isHeld || h.At > content.Span.First {
 			return x.undoFor(d, content.Span.First.block())
 		}
+	case content.Kind == acceptance, content.Kind == objection:
+		return x.undoForAnswer(d)
 	}
 	return nil
 }
@@ -82,6 +87,35 @@ func (s *store) saveDecision(d *decided) error {
 	return errors.Join(save(batch, key(formatKey), format, nil), save(batch, key(decisionKey, d.At.bytes()), d, nil), batch.Commit(pebble.Sync))
 }
 
+// lastUndecided returns the last block up to a given one whose results depend on no later decision. A vote, for instance, decides
+// about earlier blocks, so these have to run again if the vote is lost with its chain.
+func (x *Executor) lastUndecided(block uint64) (uint64, error) {
+	err := eachBackward(x.store.db, key(decisionKey), upperBound(key(decisionKey)), func(_, value []byte) (bool, error) {
+		var d decided
+		if err := rlp.DecodeBytes(value, &d); err != nil || d.At.block() <= block {
+			return false, err
+		}
+		var first uint64
+		switch content := d.content(); content.Kind {
+		case checkpoint:
+			first = content.Block
+		case voidVote:
+			first = content.Span.First.block()
+		case acceptance, objection:
+			first = position(content.Number).block()
+		case handedOver:
+			if change, ok := x.registry.change(content.Change); ok {
+				first = change.At.block()
+			}
+		}
+		if first > 0 {
+			block = min(block, first-1)
+		}
+		return true, nil
+	})
+	return block, err
+}
+
 // forgetDecisions deletes the decisions after a block, as the chain has other blocks there now.
 func (x *Executor) forgetDecisions(after uint64) error {
 	db := x.store.db
@@ -91,11 +125,10 @@ func (x *Executor) forgetDecisions(after uint64) error {
 	if err := x.registry.load(db); err != nil {
 		return err
 	}
-	err := each(db, key(listedKey), nil, func(at, group []byte) (bool, error) {
+	return each(db, key(listedKey), nil, func(at, group []byte) (bool, error) {
 		if x.registry.standing(common.Hash(group)).isFinal() {
 			return true, nil
 		}
 		return true, db.Delete(at, pebble.NoSync)
 	})
-	return errors.Join(err, db.DeleteRange(key(promiseKey), upperBound(key(promiseKey)), pebble.Sync))
 }

@@ -18,6 +18,7 @@ import (
 // ledger is the private state up to the last block that has run. Only the Executor changes it.
 type ledger struct {
 	store    *store
+	journal  *journal
 	unopened unopened
 	registry registry
 	running  sync.Mutex // held while a block runs, so that this node does not vote to void a step that is running
@@ -31,11 +32,15 @@ type ledger struct {
 	head head
 	directory
 	holds    holds
-	upgraded []string      // see noteUpgraded
+	changing waitingChanges
 	present  uint64        // geth's latest block
 	synced   bool          // see Status.Syncing
 	problem  error         // why no block runs
 	moved    chan struct{} // closed when any of these changes, or the recovery
+
+	checked    uint64                 // last block whose results have been compared with the journal
+	lastServed head                   // by the journal
+	differing  map[common.Hash]uint64 // the groups that the guard has stopped, with the first block that differs
 
 	decoding sync.Mutex // guards decoded, which readers change
 	decoded  lru.BasicLRU[uint64, blockResults]
@@ -45,26 +50,29 @@ type ledger struct {
 const maxDecodedBlocks = 8
 
 func openLedger(path string, secret []byte) (*ledger, error) {
-	if err := checkManifest(path); err != nil {
-		return nil, err
-	}
 	store, err := openStore(path, secret, stateCache)
 	if err != nil {
 		return nil, err
 	}
+	journal, err := openJournal(path+journalSuffix, secret, store)
+	if err != nil {
+		return nil, errors.Join(err, store.close())
+	}
 	l := &ledger{
-		store: store, moved: make(chan struct{}), decoded: lru.NewBasicLRU[uint64, blockResults](maxDecodedBlocks),
+		journal: journal, differing: map[common.Hash]uint64{}, store: store, moved: make(chan struct{}), decoded: lru.NewBasicLRU[uint64, blockResults](maxDecodedBlocks),
 		callers: lru.NewCache[common.Address, bool](maxCachedCallers), recoveryWait: func() time.Duration { return defaultRecoveryWait },
 	}
 	if _, err = store.load(key(headKey), &l.head); err == nil {
 		l.directory, err = store.directory()
 	}
-	_, upgradedErr := store.load(key(upgradedKey), &l.upgraded)
-	if err = errors.Join(err, upgradedErr, l.unopened.load(store.db), l.registry.load(store.db), l.loadHolds()); err != nil {
-		return nil, errors.Join(err, store.close())
+	_, checkedErr := store.load(key(checkedKey), &l.checked)
+	if err = errors.Join(err, checkedErr, l.unopened.load(store.db), l.registry.load(store.db), l.loadHolds()); err != nil {
+		return nil, errors.Join(err, l.close())
 	}
 	return l, nil
 }
+
+func (l *ledger) close() error { return errors.Join(l.store.close(), l.journal.close()) }
 
 // Block returns the last block that has run.
 func (l *ledger) Block() uint64 {
@@ -73,11 +81,13 @@ func (l *ledger) Block() uint64 {
 	return l.head.Number
 }
 
-// hasRun reports whether a block has run, and so have all that had run before blocks were undone: a later block may have a decision
-// about an earlier one. The caller holds the lock.
+// hasRun reports whether a block has run, and so have all that had run before blocks were undone or a store was repaired: a later
+// block may have a decision about an earlier one, and no answer may go back in time. The caller holds the lock.
 func (l *ledger) hasRun(block uint64) bool {
-	return l.synced && l.head.Number >= max(block, l.head.Scanned)
+	return l.synced && min(l.checked, l.present) >= l.needed(block)
 }
+
+func (l *ledger) needed(block uint64) uint64 { return max(block, l.head.Scanned, l.lastServed.Number) }
 
 // Moved returns a channel that is closed at the ledger's next change.
 func (l *ledger) Moved() <-chan struct{} {

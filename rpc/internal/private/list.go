@@ -7,6 +7,8 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // States of a contract.
@@ -49,10 +51,11 @@ type PartyChange struct {
 	Approved    []string       `json:"approved"`
 	Missing     []string       `json:"missing"` // voters that have not approved
 	State       string         `json:"state"`
-	WasAbsent   bool           `json:"-"` // the change removes this node without its vote
-	HasApproved bool           `json:"-"` // no approval of this node is missing
-	Initiator   common.Address `json:"-"` // account that proposed, and may cancel
-	Recipient   common.Address `json:"-"` // if set, the only account that votes for a new party
+	IsNotice    bool           `json:"notice,omitempty"` // the other parties have carried it out without this node
+	WasAbsent   bool           `json:"-"`                // the change removes this node without its vote
+	HasApproved bool           `json:"-"`                // no approval of this node is missing
+	Initiator   common.Address `json:"-"`                // account that proposed, and may cancel
+	Recipient   common.Address `json:"-"`                // if set, the only account that votes for a new party
 }
 
 // orEmpty makes JSON show a nil list as [].
@@ -123,12 +126,12 @@ func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, err
 		if reached := len(info.Parties) - len(info.Unreachable); info.Final && identity.Copies > 0 && reached >= identity.Copies {
 			info.Unreachable = []string{}
 		}
-		switch {
+		switch _, isHeld := c.holdOf(address, c.head.Number); {
 		case c.left[address]:
 			info.State, info.ChainID = ContractLeft, nil
-		case stopped[address]:
+		case stopped[address] || c.differing[contract.Parties] != 0:
 			info.State = ContractStopped
-		case c.holds[contract.Parties].At != 0:
+		case isHeld:
 			info.State = ContractHeld
 		case len(info.Departed) > 0:
 			info.State = ContractBlocked
@@ -140,11 +143,14 @@ func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, err
 
 // PartyChanges returns all party changes that this node takes or took part in, sorted by address.
 func (c *Changes) PartyChanges() ([]PartyChange, error) {
+	all, err := c.readNotices(context.Background(), func(notice) bool { return true })
+	if err != nil {
+		return nil, err
+	}
 	c.lock.RLock()
 	defer c.lock.RUnlock()
-	state, all := newState(c.store.db, c.head.Number), []PartyChange{}
-	for _, address := range slices.SortedFunc(maps.Keys(c.extensions), common.Address.Cmp) {
-		p := c.extensions[address]
+	state := newState(c.store.db, c.head.Number)
+	for address, p := range c.extensions {
 		missing, err := state.missingVotes(p, address)
 		if err != nil {
 			return nil, err
@@ -155,12 +161,13 @@ func (c *Changes) PartyChanges() ([]PartyChange, error) {
 			WasAbsent:   overlaps(c.manager.LastIdentity().Keys, p.absent()),
 			HasApproved: !overlaps(c.manager.LastIdentity().Keys, missing),
 		}
-		if change.State, err = c.changeState(state, address); err != nil {
+		if change.State, err = c.changeState(state, address, c.manager.LastIdentity()); err != nil {
 			return nil, err
 		}
 		all = append(all, change)
 	}
-	return all, nil
+	slices.SortFunc(all, func(a, b PartyChange) int { return a.Address.Cmp(b.Address) })
+	return orEmpty(all), nil
 }
 
 func (p *proposal) request() ChangeRequest {
@@ -178,27 +185,30 @@ func (p *proposal) request() ChangeRequest {
 }
 
 // changeState returns the state of a party change. The caller holds the lock.
-func (c *Changes) changeState(state *privateState, address common.Address) (string, error) {
-	p := c.extensions[address]
+func (l *ledger) changeState(state *privateState, address common.Address, identity *tm.Identity) (string, error) {
+	p := l.extensions[address]
 	outcome, err := state.slot(address, outcomeSlot)
 	if err != nil {
 		return "", err
 	}
 	effect, err := state.effect(p, address)
-	change, isDecided := c.registry.change(p.id(address))
-	identity := c.manager.LastIdentity()
+	change, isDecided := l.registry.change(p.id(address))
+	isWaiting := false
+	if isDecided {
+		_, isWaiting = l.waitingAt(change.step())
+	}
 	hasLeft := func(voter string) bool {
 		present := identity.PresentKey(voter)
 		return !identity.IsMember(present) || !slices.Contains(p.voters(), present)
 	}
 	switch {
-	case isDecided && len(c.holds) > 0 && c.holds[partiesHash(p.after())].At == change.At+firstChangeStep:
+	case isWaiting:
 		return ChangeApproved, err
 	case outcome == declined:
 		return ChangeDeclined, err
 	case effect == void:
 		return ChangeVoid, err
-	case effect == applied, outcome == approved && p.isExtension && c.contracts[p.Contracts[0]] != nil:
+	case effect == applied, outcome == approved && p.isExtension && l.contracts[p.Contracts[0]] != nil:
 		return ChangeDone, err
 	case outcome == approved && p.isTagged && !isDecided && slices.ContainsFunc(p.voters(), hasLeft): // its signature is missing
 		return ChangeVoid, err
@@ -208,7 +218,7 @@ func (c *Changes) changeState(state *privateState, address common.Address) (stri
 	// A new party may have an old copy of a contract, which says nothing about the present parties.
 	if own := identity.Keys; overlaps(own, p.Before) || !overlaps(own, p.joining()) {
 		for _, contract := range p.Contracts {
-			if parties, ok := c.contracts[contract]; ok && !slices.Equal(parties, p.Before) {
+			if parties, ok := l.contracts[contract]; ok && !slices.Equal(parties, p.Before) {
 				return ChangeVoid, err
 			}
 		}
@@ -222,7 +232,7 @@ func (c *Changes) openProposals() (map[common.Address]*proposal, error) {
 	defer c.lock.RUnlock()
 	state, open := newState(c.store.db, c.head.Number), map[common.Address]*proposal{}
 	for address, p := range c.extensions {
-		if change, err := c.changeState(state, address); err != nil {
+		if change, err := c.changeState(state, address, c.manager.LastIdentity()); err != nil {
 			return nil, err
 		} else if change == ChangeOpen {
 			open[address] = p

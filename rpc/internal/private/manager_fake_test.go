@@ -40,6 +40,7 @@ type fakeManager struct {
 	withheld    []string            // parties that get nothing from this one
 	forge       func([]byte) []byte // changes what this one hands over
 	asked       int
+	verified    int               // records
 	version     int               // payload version that the others see; 0 for version 3
 	hasLeft     bool              // the party is no member any more
 	comparisons map[string]string // progress of the comparison with each party; done by default
@@ -80,7 +81,7 @@ func (n *network) manager(party string) *fakeManager {
 		err := json.NewDecoder(request.Body).Decode(&asked)
 		m.suspects = append(m.suspects, asked.Parties...)
 		for _, party := range asked.Parties {
-			if other := n.managers[party]; m.fetches && !slices.Contains(other.withheld, m.party) {
+			if other := n.managers[party]; other != nil && m.fetches && !slices.Contains(other.withheld, m.party) {
 				other.offerTo(m)
 			}
 		}
@@ -132,11 +133,13 @@ func (m *fakeManager) send(request *http.Request) (any, error) {
 	for _, payload := range sent.Payloads {
 		hash, stored := sha512.Sum512(payload), &tm.Payload{Payload: payload, Sender: sent.From}
 		var content attachmentPart
-		if json.Unmarshal(payload, &content); content.Version >= version4 {
-			stored.Proven, stored.Parties = true, content.Parties
+		json.Unmarshal(payload, &content)
+		isMalformed := func(key string) bool { return len(strings.Fields(key)) != 1 }
+		if content.Version >= version4 && slices.Contains(content.Parties, sent.From) && !slices.ContainsFunc(content.Parties, isMalformed) {
+			stored.Proven, stored.Parties = true, union(content.Parties)
 		}
 		for _, party := range append(sent.To, m.party) {
-			if party == m.party || !slices.Contains(m.withheld, party) {
+			if party == m.party || !slices.Contains(m.withheld, party) && m.network.managers[party] != nil {
 				m.network.managers[party].take(hash[:], stored)
 			}
 		}
@@ -231,7 +234,7 @@ func (m *fakeManager) postDigests(request *http.Request) (any, error) {
 	m.sent = append(m.sent, all...)
 	for _, each := range all {
 		for _, party := range each.Parties {
-			if other := m.network.managers[party]; other != m && !m.isCutOff {
+			if other := m.network.managers[party]; other != nil && other != m && !m.isCutOff {
 				other.digests = append(other.digests, tm.Digest{Contract: each.Contract, Block: each.Block, Digest: each.Digest, Party: m.party})
 				other.news.Broadcast()
 			}
@@ -317,9 +320,15 @@ func (m *fakeManager) wrapRecord(request *http.Request) (any, error) {
 }
 
 func (m *fakeManager) openRecords(request *http.Request) (any, error) {
-	var asked struct{ Records [][]byte }
+	var asked struct {
+		Records [][]byte
+		Peek    bool
+	}
 	if err := json.NewDecoder(request.Body).Decode(&asked); err != nil {
 		return nil, err
+	}
+	if !asked.Peek {
+		m.verified++
 	}
 	record := new(tm.Record)
 	if json.Unmarshal(asked.Records[0], record) != nil || !overlaps(record.Parties, m.keys()) {
@@ -337,7 +346,7 @@ func (m *fakeManager) postMessage(request *http.Request) (any, error) {
 		return nil, err
 	}
 	other := m.network.managers[sent.To]
-	if other.hasLeft || m.hasLeft {
+	if other == nil || other.hasLeft || m.hasLeft {
 		return nil, errors.New("no member")
 	}
 	other.messages = append(other.messages, tm.Message{From: m.party, Body: sent.Body})

@@ -95,10 +95,10 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 // setRecoveryWait sets the time for which requests wait for a node that is behind. It is short only where they are to be refused.
 func (n *network) setRecoveryWait(wait time.Duration) { n.recoveryWait.Store(int64(wait)) }
 
-// upgrade makes all parties declare version 4.
+// upgrade makes all parties declare the latest version.
 func (n *network) upgrade(executors ...*Node) *network {
 	for party := range n.managers {
-		n.edit(party, func(m *fakeManager) { m.version = version4 }, executors...)
+		n.edit(party, func(m *fakeManager) { m.version = latestVersion }, executors...)
 	}
 	return n
 }

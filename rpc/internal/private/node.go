@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -47,19 +48,20 @@ func Open(settings Settings) (*Node, error) {
 	agreed.markerAccounts = settings.MarkerAccounts
 	if err := agreed.loadShared(settings.Store); err != nil {
 		geth.Close()
-		return nil, errors.Join(err, l.store.close())
+		return nil, errors.Join(err, l.close())
 	}
 	handing, keeping := make(chan struct{}, 1), make(chan struct{}, 1)
 	onDecision := func() { wake(handing); wake(keeping) }
 	x := &Executor{
-		ledger: l, chain: public, geth: geth, manager: manager, agreement: agreed, onDecision: onDecision, path: settings.Store,
-		always: settings.Always, resumeFrom: 1, subscribers: map[chan Block]bool{},
+		ledger: l, chain: public, geth: geth, manager: manager, agreement: agreed, onDecision: onDecision, wake: make(chan struct{}, 1),
+		excludesEarlier: settings.ExcludesEarlierReleases, always: settings.Always, resumeFrom: 1, subscribers: map[chan Block]bool{}, acknowledged: map[common.Hash]bool{},
+		untaggedNeeded: time.Now(),
 	}
-	agreed.height, agreed.onCurrent, agreed.onMembers = public.height, x.endSyncing, onDecision
+	agreed.height, agreed.onCurrent, agreed.onMembers = public.height, x.noteCurrent, onDecision
 	changes := &Changes{
 		ledger: l, chain: public, manager: manager, agreement: agreed, rerun: x.rerun, handing: handing,
 		warned: lru.NewCache[common.Address, []Warning](maxCachedWarnings), stagingPath: filepath.Join(settings.Store, "import"),
-		stagingSecret: settings.Secret,
+		stagingSecret: settings.Secret, noticed: lru.NewCache[common.Hash, *proposal](maxNotices),
 	}
 	keeper := &Keeper{
 		ledger: l, chain: public, manager: manager, executor: x, agreement: agreed, changes: changes, publish: settings.Publish, wake: keeping,
@@ -89,6 +91,8 @@ func (n *Node) Status() Status {
 		}
 	}
 	incidents, err := n.store.incidents()
+	incidents = append(incidents, slices.SortedFunc(maps.Values(n.differences()), func(a, b Incident) int { return a.ID.Cmp(b.ID) })...)
+	status.TagsOnly = n.journal.isTagsOnly.Load()
 	n.lock.RLock()
 	defer n.lock.RUnlock()
 	status.Block, status.Head, status.Syncing = n.head.Number, n.present, !n.synced
@@ -117,5 +121,5 @@ func (n *Node) Run(ctx context.Context) error {
 // Close closes the store. Run must have returned.
 func (n *Node) Close() error {
 	n.chain.geth.Close()
-	return errors.Join(n.agreement.saveShared(), n.closeStaging(), n.store.close())
+	return errors.Join(n.agreement.saveShared(), n.closeStaging(), n.ledger.close())
 }

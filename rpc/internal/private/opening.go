@@ -19,9 +19,9 @@ var untaggedQuiet = 10 * time.Second
 // goes without a tag, as its group cannot be final yet.
 func (k *Keeper) keyFor(ctx context.Context, t *Transaction) (*tagKey, error) {
 	group := partiesHash(t.Parties)
-	if g := k.registry.standing(group); g.isOpen() && (g.isFinal() || !k.mustBeFinal(t.Parties)) {
+	if g := k.registry.standing(group); g.isOpen() && (g.isFinal() || !k.journal.isTagsOnly.Load()) {
 		return &g.key, nil
-	} else if !g.wasOpened() && !k.mustBeFinal(t.Parties) {
+	} else if !g.wasOpened() {
 		if isReady, err := k.canBeginFinal(ctx, t); !isReady || err != nil {
 			return nil, err
 		}
@@ -31,11 +31,12 @@ func (k *Keeper) keyFor(ctx context.Context, t *Transaction) (*tagKey, error) {
 
 // canBeginFinal reports whether a transaction should wait until its group is final. A group that is in use becomes so meanwhile.
 func (k *Keeper) canBeginFinal(ctx context.Context, t *Transaction) (bool, error) {
-	if group := partiesHash(t.Parties); k.size(group) > 0 || k.hasSentUntagged(group) {
+	isTagsOnly := k.journal.isTagsOnly.Load()
+	if group := partiesHash(t.Parties); !isTagsOnly && (k.size(group) > 0 || k.hasSentUntagged(group)) {
 		return false, nil
 	}
-	if version, err := k.manager.CommonVersion(ctx, t.Parties, version4); version < version4 || err != nil {
-		return false, err
+	if version, err := k.manager.CommonVersion(ctx, t.Parties, version4); version < version4 || err != nil || isTagsOnly {
+		return version >= version4, err
 	}
 	readsOthers := t.To == nil && reachesOthers(t.Data) && len(k.widerNotFinal(t.Parties)) > 0
 	return !readsOthers && k.checkNoUntaggedChange(t.Parties) == nil, nil
@@ -91,11 +92,12 @@ func (k *Keeper) open(ctx context.Context, parties []string, spared common.Addre
 		g := k.registry.standing(group)
 		return g.isOpen() && g.key.opened <= k.Block()
 	}
+	head := k.Block() // before the standing, which then has all openings up to it
 	g := k.registry.standing(group)
 	if g.isOpen() {
 		return k.awaitChain(ctx, isOpen)
 	}
-	opening := decision{Kind: openNew, Block: k.Block(), Number: uint64(g.secrets)}
+	opening := decision{Kind: openNew, Block: head, Number: uint64(g.secrets)}
 	if hasPast, err := k.hasPast(parties); err != nil {
 		return err
 	} else if hasPast || g.wasOpened() {
@@ -125,7 +127,10 @@ func (k *Keeper) hasPast(parties []string) (bool, error) {
 
 func (k *Keeper) checkOpening(ctx context.Context, m *motion) error {
 	identity, g := k.manager.LastIdentity(), k.registry.standing(partiesHash(m.Parties))
-	if m.Decision.Number < uint64(g.secrets) {
+	if m.Decision.Number < uint64(g.secrets) && g.key.opened <= m.Decision.Block {
+		return fmt.Errorf("the group was opened in block %d, which the sender's node has passed with an earlier release: repair that "+
+			"node's private-state with `quorumkit node repair`", g.key.opened)
+	} else if m.Decision.Number < uint64(g.secrets) {
 		return nil // two parties open the group at once, and the chain ignores the second
 	} else if g.isOpen() || m.Decision.Number > uint64(g.secrets) {
 		return errors.New("the group has a secret already")
@@ -159,7 +164,7 @@ func (k *Keeper) checkNoUntaggedChange(parties []string) error {
 		if p.isTagged || !p.concerns(parties) && !slices.Equal(p.parties(), parties) {
 			continue
 		}
-		if change, err := k.changes.changeState(state, address); err != nil {
+		if change, err := k.changeState(state, address, k.manager.LastIdentity()); err != nil {
 			return err
 		} else if change == ChangeOpen || change == ChangeApproved {
 			return fmt.Errorf("the change of parties %v has to end first: approve or decline it", address)
@@ -278,7 +283,7 @@ func (k *Keeper) obstacleOf(parties []string) (outdated []string, text string) {
 		return outdated, k.manager.ListNames(outdated) + " must upgrade"
 	}
 	// A final group cannot read contracts whose past may change, and applications must keep working.
-	mayWait := !k.registry.standing(partiesHash(parties)).wasOpened() && !k.mustBeFinal(parties)
+	mayWait := !k.registry.standing(partiesHash(parties)).wasOpened() && !k.journal.isTagsOnly.Load()
 	if wider := k.widerNotFinal(parties); len(wider) > 0 && mayWait && k.mayReadOthers(parties) {
 		others := without(union(wider...), parties...)
 		return identity.Outdated(others, version4), "its contracts may read those that it shares with " + k.manager.ListNames(others) +

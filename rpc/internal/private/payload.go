@@ -18,7 +18,8 @@ const (
 	version2      = 2
 	version3      = 3 // has the rules of version 2, and proposals that move a group; only these are sent with it
 	version4      = 4 // has a tag in its marker, and reads only final groups
-	latestVersion = version4
+	version5      = 5 // sends payloads of version 4; its decisions name their block, and it knows the wide vote
+	latestVersion = version5
 )
 
 // payloadV1 is the JSON that a marker's hash stands for.

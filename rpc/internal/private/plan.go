@@ -26,6 +26,7 @@ type Changes struct {
 	rerun     func(block uint64)                    // makes the executor run a block again
 	handing   chan struct{}                         // wakes handOver
 	warned    *lru.Cache[common.Address, []Warning] // by proposal
+	noticed   *lru.Cache[common.Hash, *proposal]    // by the transaction of a notice
 
 	failingHandovers sync.Map // texts, by proposal
 
@@ -212,7 +213,11 @@ const codesPerBatch = 100
 func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *proposal) error {
 	for _, contract := range p.Contracts {
 		if parties, err := c.writableParties(contract); err == nil {
-			if unasked := without(parties, p.parties()...); len(identity.Departed(unasked)) < len(unasked) {
+			if p.isTagged {
+				if err := c.checkNotTaken(identity, p, contract); err != nil {
+					return err
+				}
+			} else if unasked := without(parties, p.parties()...); len(identity.Departed(unasked)) < len(unasked) {
 				return fmt.Errorf("this node has %v already, with %s", contract, tm.JoinWithAnd(unasked))
 			}
 		}
@@ -228,6 +233,20 @@ func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *pr
 		if i := slices.IndexFunc(codes, func(code hexutil.Bytes) bool { return len(code) > 0 }); i >= 0 {
 			return fmt.Errorf("%v is a public contract", contracts[i])
 		}
+	}
+	return nil
+}
+
+// checkNotTaken refuses to take over a contract that this node has in another group, unless that group has lost a party. A node
+// that was removed from it unasked has to accept that first.
+func (l *ledger) checkNotTaken(identity *tm.Identity, p *proposal, contract common.Address) error {
+	parties, err := l.writableParties(contract)
+	if err != nil || overlaps(identity.Keys, p.Before) {
+		return nil
+	}
+	if unasked := without(parties, p.parties()...); len(identity.Departed(unasked)) < len(unasked) || len(identity.Departed(parties)) == 0 {
+		return fmt.Errorf("this node has %v already, with %s; if they have removed this node from it, approve that change first",
+			contract, tm.JoinWithAnd(parties))
 	}
 	return nil
 }

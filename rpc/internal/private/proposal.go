@@ -223,7 +223,7 @@ func (p *proposal) validate() error {
 	joining, leaving := p.joining(), p.leaving()
 	switch {
 	case len(p.Contracts) == 0 || !slices.IsSortedFunc(p.Contracts, common.Address.Cmp) ||
-		len(slices.Compact(slices.Clone(p.Contracts))) < len(p.Contracts) || !isSet(p.Before):
+		len(slices.Compact(slices.Clone(p.Contracts))) < len(p.Contracts) || !isSet(p.Before) || !isSet(union(joining)):
 		return errors.New("a party change needs sorted lists of contracts and parties, without duplicates")
 	case p.isImport() && (len(p.Imports) != len(p.Contracts) || len(p.Before)+len(p.Children) > 0 || !isSet(p.Add) || p.movesGroup()):
 		return errors.New("an import needs a digest for each contract, and only new parties")

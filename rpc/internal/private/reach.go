@@ -11,20 +11,44 @@ const maxCachedCallers = 10_000
 
 // checkReach refuses a transaction that needs a contract with other parties. The sender's node can name that contract,
 // while the receipt may say only what all parties know.
-func (s *Sender) checkReach(ctx context.Context, t Transaction) error {
+//
+// It returns the transaction's Seen. While a wider group is held, that is the block before the hold, so that the transaction
+// need not wait for contracts which the missing payload might create. A transaction that uses a newer contract keeps its Seen.
+func (s *Sender) checkReach(ctx context.Context, t Transaction) (seen uint64, _ error) {
+	seen = t.Seen
+	wider, isHeld := s.currentHolds().first(t.Seen, t.Parties)
+	if isHeld = isHeld && t.Version >= version4; isHeld {
+		t.Seen = wider.At.block() - 1
+	}
 	if t.Message || !s.hasOtherGroups(t.Parties) {
-		return nil
+		return t.Seen, nil
 	}
 	if mayReach, err := s.mayReachOthers(t.To); err != nil || !mayReach {
-		return err
+		return t.Seen, err
 	}
 	state, done := s.latestState()
 	defer done()
 	guard, _, err := s.chain.simulate(ctx, state, &t, nil)
-	if err != nil {
-		return err
+	if err == nil && isHeld && guard.foreign != nil {
+		t.Seen = seen
+		if guard, _, err = s.chain.simulate(ctx, state, &t, nil); err == nil && guard.conflict() == nil && guard.mayMissContract() {
+			err = s.agreement.errHeld(wider) // it would hold its own group too
+		}
 	}
-	return guard.conflict()
+	if err != nil {
+		return t.Seen, err
+	}
+	return t.Seen, guard.conflict()
+}
+
+// mayMissContract reports whether the transaction has used an address at which a missing payload may have created a contract.
+func (g *guard) mayMissContract() bool {
+	for address, contract := range g.view.visible {
+		if contract == nil && g.mayHideContract(address) {
+			return true
+		}
+	}
+	return false
 }
 
 // mayReachOthers reports whether a transaction to a contract, or a creation, can involve a further contract.

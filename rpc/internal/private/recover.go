@@ -69,7 +69,7 @@ func (a *agreement) followComparisons(ctx context.Context) {
 			if a.updateRecovery(identity, a.currentMembers(ctx, identity, milestones)) {
 				pause = recoveryPoll
 			} else {
-				a.onCurrent(ctx)
+				a.onCurrent()
 			}
 			a.lock.Lock()
 			a.wakeWaiters()

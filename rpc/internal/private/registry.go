@@ -2,6 +2,7 @@ package private
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"sync"
 
@@ -20,6 +21,8 @@ type registry struct {
 	changes map[common.Hash]*decidedChange // by proposal.id
 	steps   map[uint64][]*decided          // by the block at whose end they take effect
 	retired []string                       // own keys
+	notices []*decided                     // see notice.go
+	answers map[common.Hash]*decided       // this node's latest answer to a notice, by proposal.id
 }
 
 // openedGroup is a group that has, or had, a secret.
@@ -32,10 +35,10 @@ type openedGroup struct {
 	voting
 }
 
-// decidedChange is a change of parties that all voters have signed.
+// decidedChange is a change of parties that all voters have signed, and this node too.
 type decidedChange struct {
 	*decided
-	handover *decided // the first that this node has signed
+	handover *decided // the first
 	received []string // parties that have signed a handover
 }
 
@@ -43,69 +46,52 @@ type decidedChange struct {
 func (r *registry) load(db pebble.Reader) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last, r.keys, r.retired = 0, nil, nil
+	r.last, r.keys, r.retired, r.notices, r.answers = 0, nil, nil, nil, map[common.Hash]*decided{}
 	r.groups, r.changes, r.steps = map[common.Hash]*openedGroup{}, map[common.Hash]*decidedChange{}, map[uint64][]*decided{}
 	return each(db, key(decisionKey), nil, func(_, value []byte) (bool, error) {
 		d := new(decided)
 		err := rlp.DecodeBytes(value, d)
-		if err == nil {
-			r.count(r.trusted(d))
+		if d = r.trusted(d); err == nil && r.admits(d) { // version 4 has stored more
+			r.count(d)
 		}
 		return true, err
 	})
 }
 
-// add counts the next decision of the chain. It returns the decision as it counts, and whether it has an effect.
-func (r *registry) add(d *decided) (*decided, bool) {
+// add counts the next decision of the chain, which must have been admitted. It returns the decision as it counts.
+func (r *registry) add(d *decided) *decided {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d = r.trusted(d)
-	return d, d.At > r.last && r.count(d)
+	r.count(d)
+	return d
 }
 
-func (r *registry) count(d *decided) bool {
+func (r *registry) count(d *decided) {
 	r.last = d.At
 	content, block := d.content(), d.At.block()
-	g, change := r.groups[partiesHash(d.Motion.Parties)], r.changes[content.Change]
-	isByAll := d.isUnanimous() && isSubset(d.Motion.Parties, d.Signers)
-	switch {
-	case content.Kind == openNew && isByAll && g == nil, content.Kind == openAgain && isByAll:
-		return r.open(g, d)
-	case content.Kind == checkpoint && isByAll && g != nil && g.finalAt == 0 && content.Block >= g.keys[0].opened:
+	switch g := r.groups[partiesHash(d.Motion.Parties)]; content.Kind {
+	case openNew, openAgain:
+		r.open(g, d)
+	case checkpoint:
 		g.finalAt, g.cutoff = block, content.Block
 		r.steps[g.cutoff] = append(r.steps[g.cutoff], d)
-	case content.Kind == applyVote && d.isUnanimous() && (d.isOwn() && (change == nil || !change.isOwn()) || change == nil && r.mayRemove(d)):
-		r.changes[content.Change] = &decidedChange{decided: d}
-		r.steps[block] = append(r.steps[block], d)
-	case content.Kind == handedOver && d.isUnanimous() && change != nil:
-		if change.received = union(change.received, d.Signers); change.handover == nil && d.isOwn() {
-			change.handover = d
+	case applyVote:
+		if d.isNotice() {
+			r.notices = append(r.notices, d)
+		} else {
+			r.changes[content.Change], r.steps[block] = &decidedChange{decided: d}, append(r.steps[block], d)
 		}
-	case content.Kind == objection && change != nil && overlaps(d.Signers, change.Motion.flagged(flagAbsent)) &&
-		slices.Equal(d.Motion.Parties, change.Motion.Parties):
-		r.steps[block] = append(r.steps[block], d)
-	case content.Kind == voidVote && g != nil:
-		return g.countVote(d)
-	case content.Kind == retirement && isSubset(d.Motion.Parties, d.Signers) && isSubset(d.Motion.Parties, d.Own) && len(d.Motion.voters()) > 0:
+	case handedOver:
+		change := r.changes[content.Change]
+		change.received, change.handover = union(change.received, d.Signers), cmp.Or(change.handover, d)
+	case objection, acceptance:
+		r.countAnswer(d)
+	case voidVote:
+		g.countVote(d)
+	case retirement:
 		r.retired = union(r.retired, d.Motion.flagged(flagAbsent))
-	default:
-		return false
 	}
-	return true
-}
-
-// trusted returns a decision without the signatures of this node's retired keys, unless a later key of its own has signed too. A
-// vote has that key as a further party, which is taken out here.
-func (r *registry) trusted(given *decided) *decided {
-	d := *given
-	if !overlaps(d.Signers, without(d.Own, r.retired...)) {
-		d.Signers = without(d.Signers, d.Own...)
-	}
-	if later := d.Motion.flagged(flagAfter); d.content().Kind == voidVote {
-		d.Motion.Parties, d.Signers = without(d.Motion.Parties, later...), without(d.Signers, later...)
-		d.content().Flags = slices.DeleteFunc(slices.Clone(d.content().Flags), func(flags byte) bool { return flags&flagAfter != 0 })
-	}
-	return &d
 }
 
 func (r *registry) areRetired(keys []string) bool {
@@ -115,21 +101,17 @@ func (r *registry) areRetired(keys []string) bool {
 }
 
 // open gives a group its next secret. g is nil before the first.
-func (r *registry) open(g *openedGroup, d *decided) bool {
+func (r *registry) open(g *openedGroup, d *decided) {
 	hash, block := partiesHash(d.Motion.Parties), d.At.block()
 	if g == nil {
 		g = &openedGroup{parties: d.Motion.Parties}
-	}
-	if d.content().Number != uint64(len(g.keys)) {
-		return false
 	}
 	if d.content().Kind == openNew {
 		g.finalAt = block
 	}
 	g.close(block)
 	k := newTagKey(d.Secret, hash, block)
-	g.keys, g.excluded, r.keys, r.groups[hash] = append(g.keys, &k), nil, append(r.keys, &k), g
-	return true
+	g.keys, r.keys, r.groups[hash] = append(g.keys, &k), append(r.keys, &k), g
 }
 
 // close ends the use of the group's secret after a block.
@@ -137,17 +119,6 @@ func (g *openedGroup) close(block uint64) {
 	for _, k := range g.keys {
 		k.closed = cmp.Or(k.closed, block)
 	}
-}
-
-// mayRemove reports whether a change that this node has not signed may remove it as absent. Only a party can do that, and not
-// one that the others have shut out.
-func (r *registry) mayRemove(d *decided) bool {
-	before := d.Motion.flagged(flagBefore)
-	signers := d.Signers
-	if g := r.groups[partiesHash(before)]; g != nil {
-		signers = without(signers, g.excluded...)
-	}
-	return overlaps(signers, before) && overlaps(d.Own, before) && !overlaps(d.Own, d.Motion.flagged(flagAfter))
 }
 
 // standing is a copy of what the registry has about a group. The zero value is a group that was never opened.
@@ -198,6 +169,22 @@ func (r *registry) stepsIn(block uint64) []*decided {
 	return r.steps[block]
 }
 
+// step returns the place of a change in the order of execution.
+func (c decidedChange) step() position { return c.At + firstChangeStep }
+
+// nextChange returns the first step after a position that takes contracts from a group or gives it some.
+func (r *registry) nextChange(parties []string, after position) position {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	next := position(math.MaxUint64)
+	for _, c := range r.changes {
+		if c.step() > after && (slices.Equal(c.Motion.flagged(flagBefore), parties) || slices.Equal(c.Motion.flagged(flagAfter), parties)) {
+			next = min(next, c.step())
+		}
+	}
+	return next
+}
+
 func (r *registry) change(id common.Hash) (change decidedChange, ok bool) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -223,4 +210,17 @@ func (r *registry) isEmpty() bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return len(r.groups) == 0
+}
+
+// firstFinalBlock returns the first block in which one of the groups can have final results.
+func (r *registry) firstFinalBlock() uint64 {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	first := uint64(math.MaxUint64)
+	for _, g := range r.groups {
+		if g.finalAt != 0 {
+			first = min(first, g.finalAt+1)
+		}
+	}
+	return first
 }

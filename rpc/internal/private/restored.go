@@ -18,7 +18,7 @@ const restoredFile = "restored-at"
 // undoAfterBackup undoes the blocks that a restored network has lost. A backup copies one node after the other, so the
 // private state of most nodes is newer than the backup's chain, which continues with other blocks.
 func (x *Executor) undoAfterBackup(ctx context.Context) error {
-	path := filepath.Join(x.path, restoredFile)
+	path := filepath.Join(x.store.path, restoredFile)
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -33,10 +33,12 @@ func (x *Executor) undoAfterBackup(ctx context.Context) error {
 	if last == nil {
 		return fmt.Errorf("geth does not have the last block of the backup yet, %s", hash)
 	}
-	if number := last.Number.Uint64(); max(x.head.Number, x.head.Scanned) > number {
-		if err := x.rollBack(min(number, x.head.Number), true); err != nil {
-			return err
-		}
+	number := last.Number.Uint64()
+	if err = x.forgetServed(number); err == nil && max(x.head.Number, x.head.Scanned) > number {
+		err = x.rollBack(min(number, x.head.Number), true)
+	}
+	if err != nil {
+		return err
 	}
 	return os.Remove(path)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -32,7 +33,7 @@ func (x *Executor) resume(ctx context.Context) (hasMore bool, err error) {
 	}
 	for began := time.Now(); x.resumeFrom != 0 && time.Since(began) < resumeSlice; {
 		var next uint64
-		for _, h := range x.currentHolds() {
+		for _, h := range slices.AppendSeq(slices.Clone(x.changing), maps.Values(x.holds)) {
 			if block := h.At.block(); block >= x.resumeFrom && (next == 0 || block < next) {
 				next = block
 			}
@@ -53,6 +54,8 @@ func (x *Executor) lookForPayloads(ctx context.Context) error {
 	for _, h := range x.holds {
 		if h.Cause == CausePayload {
 			names = append(names, h.Name)
+		} else if h.Cause == CauseNotice { // the notice ends when its authors leave the network
+			x.resumeFrom = 1
 		}
 	}
 	if len(names) == 0 || x.arriving != nil { // a transaction manager that hangs must not hold back public blocks
@@ -121,6 +124,8 @@ func (x *Executor) revisit(ctx context.Context, at uint64) error {
 	}
 	if r.list != nil {
 		return x.enforceList(r.list)
+	} else if x.journal.isTagsOnly.Load() && len(before.Waiting)+len(r.waiting) == 0 && len(r.receipts) == len(before.Receipts) {
+		return nil // what has arrived counts no more
 	}
 	if err := errors.Join(x.noteLatePayloads(r, &before), x.noteLeftOut(r, &before)); err != nil {
 		return err

@@ -21,11 +21,11 @@ type arrivals struct {
 	err      error
 }
 
-// rerun makes the executor go back and run a block with private transactions again.
+// rerun makes the executor go back and run a block again, for a handover without tags.
 func (x *Executor) rerun(block uint64) {
 	x.lock.Lock()
 	defer x.lock.Unlock()
-	if x.rerunFrom == 0 || block < x.rerunFrom {
+	if (x.rerunFrom == 0 || block < x.rerunFrom) && !x.journal.isTagsOnly.Load() {
 		x.rerunFrom = block
 	}
 }

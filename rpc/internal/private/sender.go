@@ -171,7 +171,8 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 		return err
 	}
 	executed.Version, executed.Seen, executed.GroupChain = d.Version, d.Seen, d.GroupChain
-	return s.checkReach(ctx, executed)
+	d.Seen, err = s.checkReach(ctx, executed)
+	return err
 }
 
 // completeProposal is complete for a transaction that proposes a change.
@@ -239,6 +240,9 @@ func (s *Sender) completeChange(ctx context.Context, d *draft, p *proposal, from
 			return err
 		}
 	}
+	if err := s.checkTagged(d); err != nil {
+		return err
+	}
 	trial := privateTransaction{sender: d.sender}
 	if trial.Transaction, err = s.asExecuted(d.Transaction); err != nil {
 		return err
@@ -286,11 +290,11 @@ func (s *Sender) tag(ctx context.Context, d *draft, key *tagKey) error {
 			return err
 		}
 	}
-	d.key, d.Version, d.Seen = key, version4, s.Block()
-	if wider, isHeld := s.currentHolds().first(d.Seen, d.Parties); isHeld {
-		d.Seen = wider.At.block() - 1
-	}
-	return nil
+	s.lock.RLock()
+	err := s.judgeServed(key.group)
+	d.key, d.Version, d.Seen = key, version4, s.head.Number
+	s.lock.RUnlock()
+	return cmp.Or(err, s.changes.checkNoNotice(ctx, d.Parties))
 }
 
 // setVersion chooses version 4 if the group has tags or can get them now, and otherwise version 2 if all parties run it.
@@ -299,6 +303,9 @@ func (s *Sender) setVersion(ctx context.Context, d *draft) (err error) {
 		return err
 	} else if key != nil {
 		return s.tag(ctx, d, key)
+	}
+	if err := s.checkTagged(d); err != nil {
+		return err
 	}
 	s.keeper.noteUntagged(d.Parties)
 	if d.Version, err = s.manager.CommonVersion(ctx, d.Parties, version2); err != nil || d.Version >= version2 {

@@ -46,6 +46,7 @@ const (
 	leftKey      = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
 	effectKey    = 'f' // proposal.id, block: effect of a change of version 4
 	announcedKey = 'v' // announcedName, block: the announcement
+	onTrustKey   = 'z' // address, block: set if this node has only other parties' word that the contract was ever created
 
 	sumKey      = 'l' // address: the sum behind the contract's latest digest
 	codeKey     = 'c' // hash: code
@@ -57,8 +58,8 @@ const (
 	relevantKey = 'w' // block: nothing; the block has payloads for this node
 	logKey      = 'e' // padded address or first topic, block: nothing; the block may have such a log
 	decisionKey = 'r' // position: decided
-	waitingKey  = 'j' // hash of parties, position: waiting
-	promiseKey  = 'o' // hash of parties: promise
+	waitingKey  = 'j' // hash of parties, or zero for a change of parties, position: waiting
+	promiseKey  = 'o' // hash of parties: promise; only version 4 kept it here, and not in the journal
 	untaggedKey = 'q' // hash of parties, position: hash of a marker without a tag that has run
 	listedKey   = 'y' // position in a checkpoint's list, or hash of parties once their list is stored: hash of the parties
 	incidentKey = 'i' // kind and sender: Incident
@@ -66,7 +67,7 @@ const (
 	indexedKey       = 'I' // last block in the index of logs
 	untaggedUntilKey = 'Q' // last block in the index of markers without tags
 	servedKey        = 'V' // see noteServed
-	upgradedKey      = 'U' // see noteUpgraded
+	checkedKey       = 'G' // last block whose results agree with the journal
 	alwaysKey        = 'W' // see loadAlwaysSince
 	formatKey        = 'F'
 	headKey          = 'H'
@@ -109,19 +110,25 @@ func (h head) isBefore(b *block) bool {
 	return b.number() != h.Number+1 || h.Hash == common.Hash{} || h.Hash == b.header.ParentHash
 }
 
-type store struct{ db *pebble.DB }
+type store struct {
+	db   *pebble.DB
+	path string
+}
 
 // Sizes of the stores' caches, in bytes.
 const (
 	// The record of a block that changes 10,000 contracts has over a megabyte, and lookups of nearby keys read it too. It must fit
 	// into one shard of the cache beside the memtables' share, and a cache below 32 MiB has only four shards (internal/cache).
 	stateCache = 30 << 20
-	// Staged contracts have no records, and are read in order.
-	stagingCache = 4 << 20
+	// Staged contracts and the journal have no large values, and are read in order.
+	smallCache = 4 << 20
 )
 
 // openStore opens a store. With a secret, its files are encrypted.
 func openStore(directory string, secret []byte, cacheSize int64) (*store, error) {
+	if err := checkManifest(directory); err != nil {
+		return nil, err
+	}
 	// Pebble creates files that all users can read, so the directory must be closed.
 	if err := errors.Join(os.MkdirAll(directory, 0o700), os.Chmod(directory, 0o700)); err != nil {
 		return nil, err
@@ -137,7 +144,7 @@ func openStore(directory string, secret []byte, cacheSize int64) (*store, error)
 		FS:           files,
 		MemTableSize: 2 << 20,
 		MaxOpenFiles: 64,
-		Logger:       quiet{},
+		Logger:       quiet{directory},
 	}
 	for i := range options.Levels {
 		options.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
@@ -146,7 +153,7 @@ func openStore(directory string, secret []byte, cacheSize int64) (*store, error)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", directory, err)
 	}
-	return &store{db}, nil
+	return &store{db, directory}, nil
 }
 
 // checkManifest refuses a store that has lost the marker of its manifest. Pebble would take it for a new one, drop its
@@ -163,14 +170,14 @@ func checkManifest(directory string) error {
 }
 
 // quiet is a logger for Pebble, whose default logger writes each flush to standard error.
-type quiet struct{}
+type quiet struct{ directory string }
 
 func (quiet) Infof(string, ...any) {}
-func (quiet) Errorf(format string, values ...any) {
-	fmt.Printf("ERROR private store: "+format+"\n", values...)
+func (q quiet) Errorf(format string, values ...any) {
+	fmt.Printf("ERROR %s: %s\n", q.directory, fmt.Sprintf(format, values...))
 }
-func (quiet) Fatalf(format string, values ...any) {
-	panic(fmt.Errorf("private store: "+format, values...))
+func (q quiet) Fatalf(format string, values ...any) {
+	panic(fmt.Errorf("%s: %s", q.directory, fmt.Sprintf(format, values...)))
 }
 
 // bind ties a new store to a chain, and checks the chain and format of an existing store.
@@ -306,6 +313,21 @@ func each(in pebble.Reader, prefix, from []byte, visit func(key, value []byte) (
 		}
 	}
 	return found.Close()
+}
+
+// eachBackward visits the keys from one to before another, the last first, until visit returns false.
+func eachBackward(in pebble.Reader, from, before []byte, visit func(key, value []byte) (bool, error)) error {
+	found, err := in.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: before})
+	if err != nil {
+		return err
+	}
+	for valid, more := found.Last(), true; valid && more && err == nil; valid = found.Prev() {
+		var value []byte
+		if value, err = found.ValueAndErr(); err == nil {
+			more, err = visit(found.Key(), value)
+		}
+	}
+	return errors.Join(err, found.Close())
 }
 
 // eachAt visits all versioned values whose keys start with prefix, as they were after a block.

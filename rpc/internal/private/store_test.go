@@ -10,7 +10,7 @@ import (
 
 func TestStoreWithoutItsManifestIsNotTakenForANewOne(t *testing.T) {
 	directory := t.TempDir()
-	s, err := openStore(directory, nil, stagingCache)
+	s, err := openStore(directory, nil, smallCache)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -164,6 +164,7 @@ func (s *privateState) erase(contracts ...common.Address) error {
 			}
 		}
 		s.setFlag(key(leftKey, contract[:]), false)
+		s.setFlag(key(onTrustKey, contract[:]), false)
 	}
 	return nil
 }

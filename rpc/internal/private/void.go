@@ -1,12 +1,10 @@
 package private
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -14,245 +12,192 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 )
 
-// If payloads are lost or withheld for good, the parties vote to void their markers. Each vote is a record of its own, so the
-// chain decides whether the last approval or a withdrawal came first. A node does not run what it has voted to void.
-
-// voting holds the votes of one group.
-type voting struct {
-	numbers  map[string]uint64   // of each party's latest vote
-	open     map[string]*decided // by party
-	agreed   map[span][]string   // parties for which a span is void; they cannot withdraw
-	voided   []span              // for this node
-	voidedIn map[span]uint64     // the block in which each of those was decided
-	excluded []string            // parties that know the last secret, and were not asked
-}
-
-// countVote replaces the open vote of the signers. A vote for the empty span withdraws it.
-func (g *openedGroup) countVote(d *decided) (counts bool) {
-	if g.open == nil {
-		g.numbers, g.open, g.agreed = map[string]uint64{}, map[string]*decided{}, map[span][]string{}
-		g.voidedIn = map[span]uint64{}
-	}
-	vote := d.content()
-	for _, party := range d.Signers {
-		if vote.Number > g.numbers[party] && vote.Span.Last.block() < d.At.block() {
-			g.numbers[party], g.open[party], counts = vote.Number, d, true
-			if vote.Span == (span{}) {
-				delete(g.open, party)
-			}
-		}
-	}
-	for g.endOneVote(d.At.block()) {
-	}
-	return counts
-}
-
-// endOneVote ends a vote that has all its approvals, and reports whether there was one.
-func (g *openedGroup) endOneVote(block uint64) bool {
-	for _, party := range g.parties {
-		d := g.open[party]
-		if d == nil {
-			continue
-		}
-		voided, approvers := d.content().Span, g.approvers(d.content())
-		if !isSubset(d.Motion.voters(), approvers) {
-			continue
-		}
-		for _, approver := range approvers {
-			if vote := g.open[approver]; vote != nil && vote.content().Span == voided {
-				delete(g.open, approver)
-			}
-		}
-		if g.agreed[voided] = approvers; overlaps(approvers, d.Own) {
-			g.voided, g.voidedIn[voided] = append(g.voided, voided), cmp.Or(g.voidedIn[voided], block)
-		}
-		// A party that was not asked could hold the group again and again, so its secret must become worthless.
-		if absent := d.Motion.flagged(flagAbsent); len(absent) > 0 {
-			if g.close(block); overlaps(approvers, d.Own) {
-				g.excluded = union(g.excluded, absent)
-			}
-		}
-		return true
-	}
-	return false
-}
-
-// approvers returns the parties that have cast the same vote. They must also agree on who is asked, or it could end for some
-// of them and not for the others.
-func (g *openedGroup) approvers(vote *decision) []string {
-	parties := union(g.agreed[vote.Span])
-	for party, d := range g.open {
-		if d.content().Span == vote.Span && bytes.Equal(d.content().Flags, vote.Flags) {
-			parties = append(parties, party)
-		}
-	}
-	return union(parties)
-}
-
-// ballot is what a node knows about the votes in a group.
-type ballot struct {
-	voided   []span
-	own      span   // of this node's open vote
-	number   uint64 // of its latest vote
-	proposed []span // by any party
-}
-
-func (b ballot) isVoid(at position) bool {
-	return slices.ContainsFunc(b.voided, func(s span) bool { return s.has(at) })
-}
-
-// ballot returns the votes on the chain for a node with these keys.
-func (r *registry) ballot(group common.Hash, own []string) (b ballot) {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	g := r.groups[group]
-	if g == nil || g.open == nil {
-		return b
-	}
-	b.voided, b.proposed = g.voided, slices.Collect(maps.Keys(g.agreed))
-	for party, d := range g.open {
-		if b.proposed = append(b.proposed, d.content().Span); slices.Contains(own, party) {
-			b.own = d.content().Span
-		}
-	}
-	for _, party := range own {
-		b.number = max(b.number, g.numbers[party])
-	}
-	return b
-}
-
-func (r *registry) approvers(vote *motion) []string {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	if g := r.groups[partiesHash(vote.Parties)]; g != nil {
-		return g.approvers(&vote.Decision)
-	}
-	return nil
-}
-
-// wasVoidedBefore reports whether an earlier block has made a span void for this node. A repeated vote then changes nothing.
-func (r *registry) wasVoidedBefore(group common.Hash, voided span, block uint64) bool {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	g := r.groups[group]
-	return g != nil && g.voidedIn[voided] != 0 && g.voidedIn[voided] < block
-}
-
-// isVoidedSince reports whether transactions from before a change were voided after their results had been handed over. The new
-// parties keep those results, so this node's own copy is no longer the group's state.
-func (r *registry) isVoidedSince(change decidedChange) bool {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	g := r.groups[partiesHash(change.Motion.flagged(flagBefore))]
-	return g != nil && change.handover != nil && slices.ContainsFunc(g.voided, func(s span) bool {
-		return s.First < change.At+firstChangeStep && g.voidedIn[s] > change.handover.At.block()
-	})
-}
-
-// promise covers the votes that this node has sent, and that may not be on the chain yet.
-type promise struct {
-	Number uint64
-	Span   span
-}
-
-// ballot is like that of the registry, and also counts this node's promise.
-func (l *ledger) ballot(group common.Hash, own []string) (ballot, error) {
-	b := l.registry.ballot(group, own)
-	var promised promise
-	_, err := l.store.load(key(promiseKey, group[:]), &promised)
-	if promised.Number > b.number {
-		b.own, b.number = promised.Span, promised.Number
-	}
-	return b, err
-}
-
-// maxVoided is the number of transactions that one vote covers.
+// maxVoided is the number of transactions that one vote covers, unless it is wide.
 const maxVoided = 10_000
 
 // A voidOffer is the vote that would end a group's hold.
 type voidOffer struct {
 	*motion
-	id    common.Hash
-	count int
+	id     common.Hash
+	first  waiting
+	count  int
+	isWide bool
 }
 
-// offer returns the vote to void the group's first markers that lack their payloads. It joins another party's vote if that
-// covers no more.
-func (k *Keeper) offer(group common.Hash) (*voidOffer, error) {
-	identity, parties := k.manager.LastIdentity(), k.registry.standing(group).parties
-	votes, ballotErr := k.ballot(group, identity.Keys)
-	var lacking []position
-	err := k.store.eachWaiting(group, func(w waiting) bool {
-		if w.Cause != CauseGroup {
-			lacking = append(lacking, w.At)
+// lacks reports whether a vote can end the wait of a step. Otherwise it ends with another hold, or with an answer to a notice.
+func (w waiting) lacks() bool { return w.Cause != CauseGroup && w.Cause != CauseNotice }
+
+// offers returns the offers of all groups that have one.
+func (k *Keeper) offers() (map[common.Hash]*voidOffer, error) {
+	all := map[common.Hash]*voidOffer{}
+	for group := range k.currentHolds() {
+		if offer, err := k.offer(group); err != nil {
+			return nil, err
+		} else if offer != nil {
+			all[group] = offer
 		}
-		return w.Cause != CauseGroup && len(lacking) < maxVoided
+	}
+	return all, nil
+}
+
+// offer returns the vote for a group, or nil if no vote can help it.
+func (k *Keeper) offer(group common.Hash) (*voidOffer, error) {
+	// A vote says that the node has looked at all blocks up to its own, so the head is read before the steps.
+	identity, g, head := k.manager.LastIdentity(), k.registry.standing(group), k.Block()
+	if !g.wasOpened() {
+		return nil, nil
+	}
+	narrow, wide := &voidOffer{}, &voidOffer{isWide: true}
+	var run []position // of the first steps that lack something
+	var lastLacking, nextChange position
+	hasRunEnded, mayBeWide, passed := false, true, 0
+	err := k.store.eachWaiting(group, func(w waiting) bool {
+		// A narrow vote would void a change that lies within it, even one that does not wait in this group.
+		if hasRunEnded = hasRunEnded || !w.lacks() || len(run) == maxVoided || len(run) > 0 && nextChange < w.At; !hasRunEnded {
+			if run = append(run, w.At); len(run) == 1 || w.At == nextChange {
+				nextChange = k.registry.nextChange(g.parties, w.At)
+			}
+			if len(run) == 1 {
+				narrow.first = w
+			}
+		}
+		switch isFinal := w.At.isTransaction() && w.At.block() > g.cutoff; {
+		case isFinal && w.lacks():
+			if lastLacking == 0 {
+				wide.first = w
+			}
+			lastLacking, wide.count, passed = w.At, wide.count+passed+1, 0
+		case isFinal && lastLacking != 0:
+			passed++
+		case w.lacks() && w.Cause != CauseState && lastLacking == 0: // what has been lost there comes first
+			mayBeWide = false
+		}
+		return true
 	})
-	if err = errors.Join(err, ballotErr); err != nil || len(lacking) == 0 || parties == nil {
+	if err != nil {
 		return nil, err
 	}
-	for _, proposed := range votes.proposed {
-		if last := slices.Index(lacking, proposed.Last); proposed.First == lacking[0] && last >= 0 {
-			lacking = lacking[:last+1]
+	absent := identity.Departed(g.parties)
+	open, ended := k.registry.votesFrom(group, wide.first.At)
+	offer, vote := wide, decision{Kind: voidVote, Block: max(head, wide.first.At.block()), Span: span{wide.first.At, lastLacking}}
+	wide.motion = k.chain.newMotion(vote, g.parties, absent)
+	wide.setFlag(flagExpelled, absent)
+	// The other members may have ended a wide vote while this node was denied.
+	joined := slices.IndexFunc(ended, func(m *motion) bool {
+		return m.Decision.isWide() && !overlaps(m.voters(), identity.Keys) && isSubset(without(g.parties, append(m.voters(), absent...)...), identity.Keys) &&
+			len(identity.Departed(m.voters())) == 0
+	})
+	if lastLacking != 0 && joined >= 0 {
+		wide.Decision.Flags = ended[joined].Decision.Flags
+	} else if lastLacking == 0 || !mayBeWide || len(absent) == 0 || len(identity.Outdated(g.parties, version5)) > 0 {
+		if len(run) == 0 {
+			return nil, nil
+		}
+		open, ended = k.registry.votesFrom(group, run[0])
+		for _, other := range slices.Concat(open, ended) { // it joins another party's vote if that covers no more
+			if last := slices.Index(run, other.Decision.Span.Last); last >= 0 && !other.Decision.isWide() {
+				run = run[:last+1]
+			}
+		}
+		vote.Block, vote.Span = max(head, run[len(run)-1].block()), span{run[0], run[len(run)-1]}
+		offer, narrow.count, narrow.motion = narrow, len(run), k.chain.newMotion(vote, g.parties, absent)
+	}
+	offer.Decision.setAnchor(anchor{1}) // publishAlone sets the true one
+	subject := offer.Decision.subject()
+	offer.id = crypto.Keccak256Hash(group[:], subject.First.bytes(), subject.Last.bytes())
+	return offer, nil
+}
+
+// castWith returns the offers that one approval casts: this one, and the wide ones that leave out one of the same parties.
+func (o *voidOffer) castWith(all map[common.Hash]*voidOffer) []*voidOffer {
+	together := []*voidOffer{o}
+	for _, other := range all {
+		if other != o && o.isWide && other.isWide && other.first.Cause != CauseVote && overlaps(o.flagged(flagExpelled), other.flagged(flagExpelled)) {
+			together = append(together, other)
 		}
 	}
-	voided := span{lacking[0], lacking[len(lacking)-1]}
-	vote := k.chain.newMotion(decision{Kind: voidVote, Span: voided}, parties, identity.Departed(parties))
-	return &voidOffer{vote, crypto.Keccak256Hash(group[:], voided.First.bytes(), voided.Last.bytes()), len(lacking)}, nil
+	return together
 }
 
 // Void votes to go on without the payloads that a [Hold] waits for, or withdraws that vote. It returns the hash of the vote's
 // transaction, or nil if the node has voted so already.
 func (k *Keeper) Void(ctx context.Context, id common.Hash, approves bool) (*common.Hash, error) {
-	if _, err := k.manager.Refresh(ctx, nil); err != nil { // a party may have been denied a moment ago
+	identity, err := k.manager.Refresh(ctx, nil) // a party may have been denied a moment ago
+	if err != nil {
 		return nil, err
 	}
-	vote, err := k.promise(id, approves)
-	if vote == nil || err != nil {
-		return nil, err
+	if approves && identity.IsShutOut() {
+		return nil, errors.New("no other member takes this node's requests, as happens if its keys are outdated, so it would void " +
+			"payloads that they have: see `quorumkit status`")
 	}
-	if present := k.manager.LastIdentity().Keys[:1]; !overlaps(present, vote.Parties) { // see registry.trusted
-		vote = k.chain.newMotion(vote.Decision, union(vote.Parties, present), vote.flagged(flagAbsent))
-		vote.setFlag(flagAfter, present)
-	}
-	hash, err := k.publishAlone(ctx, vote)
-	return &hash, err
-}
-
-// promise stores a vote before it is sent, so that a payload which arrives meanwhile does not run.
-func (k *Keeper) promise(id common.Hash, approves bool) (*motion, error) {
-	k.running.Lock()
-	defer k.running.Unlock()
-	own := k.manager.LastIdentity().Keys
-	for group := range k.currentHolds() {
-		offer, err := k.offer(group)
-		if err != nil {
-			return nil, err
-		} else if offer == nil || offer.id != id {
-			continue
+	return k.cast(ctx, approves, func(offers map[common.Hash]*voidOffer) ([]*voidOffer, error) {
+		for _, offer := range offers {
+			if offer.id == id {
+				return offer.castWith(offers), nil
+			}
 		}
-		votes, err := k.ballot(group, own)
-		if err != nil || approves && overlaps(own, k.registry.approvers(offer.motion)) || !approves && votes.own == (span{}) {
-			return nil, err
-		}
-		vote := &offer.Decision
-		promised := promise{votes.number + 1, span{vote.Span.First, max(vote.Span.Last, votes.own.Last)}}
-		if vote.Number = promised.Number; !approves {
-			vote.Span = span{}
-		}
-		return offer.motion, save(k.store.db, key(promiseKey, group[:]), promised, pebble.Sync)
-	}
-	return nil, fmt.Errorf("no group of this node waits for the decision %v now: see `quorumkit votes`", id)
+		return nil, fmt.Errorf("no group of this node waits for the decision %v now: see `quorumkit votes`", id)
+	})
 }
 
 // withdrawVote takes back this node's vote in a group whose payload has arrived after all.
 func (k *Keeper) withdrawVote(ctx context.Context, group common.Hash) error {
-	offer, err := k.offer(group)
-	if offer == nil || err != nil {
-		return err
-	}
-	if _, err := k.Void(ctx, offer.id, false); err != nil {
+	_, err := k.cast(ctx, false, func(offers map[common.Hash]*voidOffer) ([]*voidOffer, error) {
+		return without([]*voidOffer{offers[group]}, nil), nil
+	})
+	if err != nil {
 		return err
 	}
 	return k.awaitChain(ctx, func() bool { return k.currentHolds()[group].Cause != CauseVote })
+}
+
+// cast sends this node's votes for some of the offers, and returns the hash of the first transaction.
+func (k *Keeper) cast(ctx context.Context, approves bool, choose func(map[common.Hash]*voidOffer) ([]*voidOffer, error)) (first *common.Hash, _ error) {
+	votes, err := k.promise(approves, choose)
+	for _, vote := range votes {
+		if present := k.manager.LastIdentity().Keys[:1]; !overlaps(present, vote.Parties) { // see registry.trusted
+			absent, expelled := vote.flagged(flagAbsent), vote.flagged(flagExpelled)
+			vote = k.chain.newMotion(vote.Decision, union(vote.Parties, present), absent)
+			vote.setFlag(flagExpelled, expelled)
+			vote.setFlag(flagAfter, present)
+		}
+		hash, failure := k.publishAlone(ctx, vote)
+		first, err = cmp.Or(first, &hash), cmp.Or(err, failure)
+	}
+	return first, err
+}
+
+// promise stores votes before they are sent, so that a payload which arrives meanwhile does not run.
+func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) ([]*voidOffer, error)) (votes []*motion, _ error) {
+	k.running.Lock()
+	defer k.running.Unlock()
+	offers, err := k.offers()
+	if err != nil {
+		return nil, err
+	}
+	chosen, err := choose(offers)
+	own := k.manager.LastIdentity().Keys
+	for _, offer := range chosen {
+		group, vote := partiesHash(offer.Parties), &offer.Decision
+		cast, err := k.ballot(group, own)
+		if err != nil {
+			return votes, err
+		} else if approves && overlaps(own, k.registry.approvers(offer.motion)) || !approves && cast.open == (reach{}) && cast.promised == (reach{}) {
+			continue
+		}
+		// Until this vote is on the chain, one that was sent before may still get there, and end.
+		promised := promise{cast.number + 1, vote.Span, offer.isWide}
+		if before := cast.promised; before != (reach{}) {
+			promised.Span = span{min(vote.Span.First, before.First), max(vote.Span.Last, before.Last)}
+			promised.IsWide = before.IsWide && offer.isWide
+		}
+		if vote.Number = promised.Number; !approves {
+			vote.Span = span{}
+		}
+		if err := save(k.journal.db, key(promiseKey, group[:]), promised, pebble.Sync); err != nil {
+			return votes, err
+		}
+		votes = append(votes, offer.motion)
+	}
+	return votes, err
 }

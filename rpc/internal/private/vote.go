@@ -91,7 +91,9 @@ func (r *results) propose(t *privateTransaction, p *proposal, address common.Add
 	if refusal, err := r.checkVersion(t, p); refusal != nil || err != nil {
 		return refusal, err
 	}
-	if isTaken, err := r.groups.isProtected(r.state, address); isTaken || err != nil {
+	isProtected, protectedErr := r.groups.isProtected(r.state, address)
+	isOnTrust, trustErr := r.state.has(key(onTrustKey, address[:]))
+	if err := errors.Join(protectedErr, trustErr); isProtected && !(isOnTrust && p.isTagged) || err != nil { // see guard.displaces
 		return errors.New("the proposal's address is taken"), err
 	}
 	if p.isExtension {
@@ -185,7 +187,7 @@ func (r *results) vote(t *privateTransaction, address common.Address, found *acc
 	}
 	outcome, err := r.state.slot(address, outcomeSlot)
 	approves, isVote := decodeVote(t.Data)
-	if outcome == approved && isVote && !approves && slices.Contains(p.absent(), t.sender) {
+	if !p.isTagged && outcome == approved && isVote && !approves && slices.Contains(p.absent(), t.sender) {
 		return nil, r.state.object(p, address)
 	}
 	if err != nil || outcome != (common.Hash{}) {

@@ -62,9 +62,9 @@ type changer interface {
 	StageImport(parts []private.ImportPart) error
 	StagedStorageRoot(contract common.Address) (common.Hash, error)
 	DiscardImport() error
-	Object(ctx context.Context, proposal common.Address) (*common.Hash, error)
+	AnswerNotice(ctx context.Context, proposal common.Address, accepts bool) (*common.Hash, error)
 	Void(ctx context.Context, id common.Hash, approves bool) (*common.Hash, error)
-	Acknowledge(id common.Hash) (bool, error)
+	Acknowledge(ctx context.Context, id common.Hash) (bool, error)
 }
 
 // manager is the part of [tm.Client] that the methods use.

@@ -54,5 +54,5 @@ func (api *API) acknowledgeIncident(req *jsonrpc.Request) (methods.Handler, erro
 	if err := req.DecodeParams(&id); err != nil {
 		return nil, err
 	}
-	return func(context.Context) (any, error) { return api.Acknowledge(id) }, nil
+	return func(ctx context.Context) (any, error) { return api.Acknowledge(ctx, id) }, nil
 }

@@ -117,7 +117,7 @@ func (api *API) partyChanges(req *jsonrpc.Request) (methods.Handler, error) {
 				continue
 			case options.ProgressOf != nil:
 				described.Contracts = []common.Address{}
-			case err == nil && change.State == private.ChangeOpen:
+			case err == nil && change.State == private.ChangeOpen && !change.IsNotice:
 				if described.Warnings, err = api.Warnings(ctx, change.Address); err == nil {
 					described.Group, err = api.GroupAfter(change.Address)
 				}
@@ -232,8 +232,8 @@ func (api *API) votePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
 		case *approves && change.HasApproved && change.State != private.ChangeDeclined && change.State != private.ChangeVoid,
 			!*approves && change.State == private.ChangeDeclined:
 			return nil, nil
-		case !*approves && change.WasAbsent && change.State == private.ChangeDone:
-			if hash, err := api.Object(ctx, address); hash != nil || err != nil {
+		case change.IsNotice, !*approves && change.WasAbsent && change.State == private.ChangeDone:
+			if hash, err := api.AnswerNotice(ctx, address, *approves); hash != nil || err != nil {
 				return hash, err
 			}
 		case change.State != private.ChangeOpen:

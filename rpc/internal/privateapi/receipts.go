@@ -42,6 +42,12 @@ func (api *API) receiptByHash(ctx context.Context, hash common.Hash, convert rec
 	if !isAlias || receipt == nil || err != nil {
 		return receipt, err
 	}
+	// The marker has run by now, so the executor knows whether it is the one that counts; see aliases.go.
+	if marker, hasRun := api.Marker(hash); !hasRun {
+		return nil, nil
+	} else if marker != common.HexToHash(gjson.GetBytes(public, "transactionHash").Str) {
+		return api.receiptByHash(ctx, hash, convert)
+	}
 	return withHash(receipt, hash), nil
 }
 

@@ -2,7 +2,6 @@ package privateapi
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"sync"
@@ -86,17 +85,6 @@ func (api *API) noteAlias(marker common.Hash, alias *outbox.Alias) {
 			s.last.Store(&relayed{alias.Nonce, marker})
 		}
 	}
-}
-
-// statusByAlias lets quorumkit_transactionStatus answer for an alias with the state of its marker.
-func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
-	var alias common.Hash
-	if req.DecodeParams(&alias) == nil {
-		if marker, isAlias := api.chainHash(alias); isAlias {
-			req.Params, _ = json.Marshal([]any{marker})
-		}
-	}
-	return nil, nil
 }
 
 // transactionCount answers eth_getTransactionCount. The node's own accounts keep their public nonces, because they sign markers.
@@ -188,7 +176,7 @@ func (u *privateURL) sendRaw(req *jsonrpc.Request) (methods.Handler, error) {
 	}
 	send := func(ctx context.Context) (common.Hash, error) { return u.relay(ctx, tx) }
 	if req.Method == "eth_sendRawTransactionSync" {
-		return u.api.outbox.Sync(req, tx.Hash(), u.api.receiptOf, send)
+		return u.api.sendSync(req, tx.Hash(), send)
 	}
 	return func(ctx context.Context) (any, error) {
 		_, err := send(ctx)

@@ -22,15 +22,6 @@ import (
 // payloadHashLength is the length of the hash by which transaction managers know a payload.
 const payloadHashLength = 64
 
-// chainHash returns the chain's hash of a transaction that its signer knows by another hash, the alias. That is a transaction
-// for a private URL, or one with v 37 or 38.
-func (api *API) chainHash(alias common.Hash) (common.Hash, bool) {
-	if hash, isKnown := api.Marker(alias); isKnown {
-		return hash, true
-	}
-	return api.aliases.Get(alias) // it has not run yet
-}
-
 // awaitAliases returns an error if a hash may be an alias that the node does not know yet. The plain URL does not wait for groups
 // that are held, as clients also ask there for public transactions that have not arrived.
 func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
@@ -120,8 +111,9 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 	if err := api.awaitAliases(ctx, alias); err != nil {
 		return req.Response(nil, err)
 	}
+	hasFailed := api.failureOf(ctx, alias) != ""
 	hash, isAlias := api.chainHash(alias)
-	if !isAlias {
+	if !isAlias || hasFailed {
 		return response
 	}
 	var public json.RawMessage

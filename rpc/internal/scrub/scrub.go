@@ -5,6 +5,7 @@ package scrub
 import (
 	"context"
 	"path/filepath"
+	"strings"
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -22,7 +23,7 @@ func Register(table *methods.Table, client *geth.Client, privateState string, se
 		if err := req.DecodeParams(&f.path, &f.written); err != nil {
 			return nil, err
 		}
-		if filepath.Dir(f.path) == privateState {
+		if strings.HasPrefix(filepath.Dir(f.path), privateState) { // or its journal
 			f.secret = secret
 		}
 		return func(ctx context.Context) (any, error) { return f.damage(ctx) }, nil

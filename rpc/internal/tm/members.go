@@ -165,6 +165,13 @@ func (i *Identity) PresentKey(key string) string {
 	return key
 }
 
+// IsShutOut reports whether this node is no member, or has not been able to compare its payloads with any other member.
+func (i *Identity) IsShutOut() bool {
+	others := slices.DeleteFunc(slices.Clone(i.Members), func(m Member) bool { return !m.IsMember || slices.Contains(i.Keys, m.Key) })
+	hasAnswered := func(m Member) bool { return m.Comparison != ComparisonFailed }
+	return !i.IsMember(i.Keys[0]) || len(others) > 0 && !slices.ContainsFunc(others, hasAnswered)
+}
+
 // Away returns those of these keys whose transaction managers have failed to answer the last request.
 func (i *Identity) Away(keys []string) []string {
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !i.Member(key).IsAway })

@@ -35,8 +35,18 @@ func (m *Client) WrapRecord(ctx context.Context, content []byte, parties []strin
 
 // OpenRecord returns the record in a transaction's data, or nil if the data is no record for this node.
 func (m *Client) OpenRecord(ctx context.Context, data []byte) (*Record, error) {
+	return m.openRecord(ctx, data, false)
+}
+
+// PeekAtRecord is like OpenRecord, but verifies only this node's own signatures. So it is quick however many parties a record
+// names, and its result says no more than whether the record is worth opening.
+func (m *Client) PeekAtRecord(ctx context.Context, data []byte) (*Record, error) {
+	return m.openRecord(ctx, data, true)
+}
+
+func (m *Client) openRecord(ctx context.Context, data []byte, peeks bool) (*Record, error) {
 	var answer struct{ Records []*Record }
-	if err := m.ask(ctx, http.MethodPost, "/records/open", map[string]any{"records": [][]byte{data}}, &answer); err != nil {
+	if err := m.ask(ctx, http.MethodPost, "/records/open", map[string]any{"records": [][]byte{data}, "peek": peeks}, &answer); err != nil {
 		return nil, err
 	}
 	if len(answer.Records) != 1 {

@@ -117,8 +117,8 @@ def _command(change: Change, past: str) -> click.Command:
 def repair(name: str, stores: tuple[StoreName, ...], directory: NetworkDirectory, yes: bool, as_json: bool) -> None:
     """Restart a node without a damaged store, whose content it then derives or fetches again.
 
-    The node's problem names the store: chain, consensus, payloads, private-state or last-vote. The old files are kept.
-    With history or private-history, the node goes on without that part from before a migration.
+    The node's problem names the store: chain, consensus, payloads, private-state, served-results or last-vote. The old
+    files are kept. With history or private-history, the node goes on without that part from before a migration.
 
     \b
     quorumkit node repair node3 chain

@@ -32,6 +32,8 @@ async def repair(node: Node, names: Sequence[StoreName]) -> list[str]:
     node.log("WARN", f"the operator has the node repair {', '.join(names)}")
     try:
         await node.stop()
+        if keeper:
+            keeper.note_repair(node.directory)
         stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
         return sorted({kept for name in names for kept in _set_aside(node.directory, stores[name], stamp)})
     except OSError as error:

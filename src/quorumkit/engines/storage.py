@@ -36,6 +36,10 @@ class StoreKeeper(Protocol):
         """Raises NodeError unless the content of these stores can be had again."""
         ...
 
+    def note_repair(self, directory: Path) -> None:
+        """Keeps the stopped node's JSON-RPC closed from its next start on, until it has its present block again."""
+        ...
+
 
 def keeper_of(record: NodeRecord) -> StoreKeeper | None:
     driver = driver_of(record.engine.kind, record.consensus.kind)

@@ -33,7 +33,7 @@ from quorumkit.util.manifests import database_damage
 from quorumkit.util.reporting import one_line
 
 PAYLOADS = Path("tm/payloads.sqlite")
-PRIVATE_STATE = Path("data/private")
+PRIVATE_STATE, SERVED_RESULTS = Path("data/private"), Path("data/private.served")
 
 _RESTORE = "restore it from a backup"
 _SQLITE = b"SQLite format 3\0"
@@ -63,7 +63,8 @@ def check_start(directory: Path, *, chain: bool = True, thorough: bool = False) 
         _check_payloads(directory, record, thorough=thorough)
         if thorough and (found := directory / DAMAGE_FOUND).exists():
             raise CorruptFileError(f"{directory}: {one_line(found.read_text('utf-8', 'replace'), max_length=500)}")
-        _check_database(directory, PRIVATE_STATE, record, thorough=thorough)
+        for database in (PRIVATE_STATE, SERVED_RESULTS):
+            _check_database(directory, database, record, thorough=thorough)
         _check_history(directory)
         if chain:
             _check_chain(directory, record, thorough=thorough)

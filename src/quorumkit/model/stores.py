@@ -7,7 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, get_args
 
-StoreName = Literal["chain", "consensus", "payloads", "private-state", "last-vote", "history", "private-history"]
+StoreName = Literal[
+    "chain", "consensus", "payloads", "private-state", "served-results", "last-vote", "history", "private-history"
+]
 STORE_NAMES: tuple[StoreName, ...] = get_args(StoreName)
 
 ANY_NODE = "NODE"

@@ -219,9 +219,9 @@ class PrivateCalls:
         return json_answer({"record": to_base64(wrap_record(record, len(self._manager.parties.keys())))})
 
     async def open_records(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        answers = []
-        for data in json_body(body).octet_list("records"):
-            opened = open_record(self._manager.enclave, data)
+        answers, fields = [], json_body(body)
+        for data in fields.octet_list("records"):
+            opened = open_record(self._manager.enclave, data, peek=fields.flag("peek"))
             answers.append(opened and _record_answer(*opened))
             await asyncio.sleep(0)  # let other requests run
         return json_answer({"records": answers})

@@ -69,8 +69,12 @@ def wrap_record(record: Record, members: int) -> bytes:
     return _wrap(record, slots + -slots % _SLOT_STEP, os.urandom(_SEED_BYTES))
 
 
-def open_record(enclave: Enclave, data: bytes) -> tuple[Record, bytes] | None:
-    """Returns the record and its secret, or None if the data is no valid record for this node."""
+def open_record(enclave: Enclave, data: bytes, *, peek: bool = False) -> tuple[Record, bytes] | None:
+    """Returns the record and its secret, or None if the data is no valid record for this node.
+
+    Any account can send a record with a thousand parties, which takes long to verify. With `peek`, only this node's own
+    signatures are verified, so that the caller can first decide whether the record matters.
+    """
     slots, rest = divmod(len(data) - _size(0), _size(1) - _size(0))
     if rest or slots % _SLOT_STEP or not 0 < slots <= MAX_PARTIES or not data.startswith(_FORMAT):
         return None
@@ -80,10 +84,18 @@ def open_record(enclave: Enclave, data: bytes) -> tuple[Record, bytes] | None:
             return None
         body = data[_HEAD_BYTES + slots * _SEED_BYTES :]
         record = _decode(crypto_secretbox_open(body, _NONCE, _derive(b"body", seed)))
-        is_valid = len(record.parties) <= slots and _wrap(record, slots, seed) == data
+        is_valid = len(record.parties) <= slots and (
+            _has_own_signatures(enclave, record) if peek else _wrap(record, slots, seed) == data
+        )
     except (CryptoError, BadRequestError, struct.error):
         return None
     return (record, _derive(b"secret", seed)) if is_valid and any(map(enclave.holds, record.parties)) else None
+
+
+def _has_own_signatures(enclave: Enclave, record: Record) -> bool:
+    """Returns whether the signatures that a record claims for this node's keys are valid."""
+    message = _statement(record.content, record.parties)
+    return all(is_signed_by(key, message, each) for key, each in record.signatures.items() if enclave.holds(key))
 
 
 def _statement(content: bytes, parties: Sequence[bytes]) -> bytes:

@@ -13,7 +13,8 @@ from quorumkit.engines.base import Binary, engine_of
 from quorumkit.engines.bft.bridge import recovery
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT
 from quorumkit.engines.bft.committed import COMMITTED_FILE
-from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC
+from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC, REPAIRED_AT
+from quorumkit.engines.bft.storage import note_repair
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import ProcessSpec, client_of
 from quorumkit.errors import SpecError
@@ -130,6 +131,28 @@ async def test_killed_node_answers_only_when_it_has_the_last_committed_block(tmp
 def header(height: int) -> dict[str, str]:
     """Returns the header of the block decided at that height."""
     return {"number": hex(height), "hash": f"0x{height:064x}", "timestamp": "0x1", BEACON_ROOT: f"0x{height:064x}"}
+
+
+async def test_repaired_node_answers_only_when_it_has_its_block_again(tmp_path: Path) -> None:
+    remembered = tmp_path / COMMITTED_FILE
+    for folder in (remembered.parent, (tmp_path / CAUGHT_UP).parent):
+        folder.mkdir(parents=True)
+    for height in (5, 2):  # the second repair comes before the node has caught up
+        remembered.write_text(json.dumps({"height": height, "hash": header(height)["hash"]}))
+        note_repair(tmp_path)
+    geth, context, head = FakeGeth(tmp_path / GETH_IPC), TaskContext(tmp_path), 4
+    geth.instead["eth_getHeaderByNumber"] = lambda _: header(head)
+    await geth.start()
+    task = asyncio.create_task(recovery.serve(context))
+    try:
+        await until(lambda: context.messages)
+        assert not (tmp_path / CAUGHT_UP).exists()
+        head = 5
+        await until((tmp_path / CAUGHT_UP).exists)
+        assert not (tmp_path / REPAIRED_AT).exists()
+    finally:
+        task.cancel()
+        await geth.stop()
 
 
 async def test_new_node_answers_at_once(tmp_path: Path) -> None:

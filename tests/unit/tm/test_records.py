@@ -78,6 +78,14 @@ def test_record_from_changed_software_opens_for_nobody(record, monkeypatch):
     assert opened_by_all(data) == [None] * 3
 
 
+def test_a_peek_verifies_only_the_own_signature(monkeypatch):
+    with monkeypatch.context() as changed:
+        changed.setattr(records, "is_signed_by", lambda *_: True)
+        forged = wrap_record(replace(RECORD, content=b"void"), 8)
+    monkeypatch.setattr(records, "_wrap", None)  # that takes time for each party
+    assert [open_record(node, forged, peek=True) is None for node in NODES] == [True, False, False]
+
+
 def test_node_signs_with_its_former_keys_too():
     assert set(sign_record(Enclave(PAIRS[2:], former=PAIRS[:1]), b"", PARTIES)) == {PAIRS[0].public, PAIRS[2].public}
 

@@ -25,7 +25,7 @@ from quorumkit.engines.bft.paths import GETH_IPC
 from quorumkit.engines.bft.recovery import recovery_plans
 from quorumkit.engines.bft.recovery.halts import resume_voting
 from quorumkit.engines.bft.state import BftState
-from quorumkit.engines.bft.storage import check_repair, storage
+from quorumkit.engines.bft.storage import check_repair, note_repair, storage
 from quorumkit.ethereum.rpc import Client, IpcRpc, Rpc
 from quorumkit.model.rules import ForkSupport, RulesState
 
@@ -80,6 +80,7 @@ class BftDriver:
 
     storage = staticmethod(storage)
     check_repair = staticmethod(check_repair)
+    note_repair = staticmethod(note_repair)
     compare_chains = staticmethod(compare_chains)
     plan_recovery = staticmethod(recovery_plans.plan)
     sign_recovery = staticmethod(recovery_plans.sign)

@@ -16,7 +16,16 @@ from quorumkit.engines.bft.catch_up import buffer_flags
 from quorumkit.engines.bft.client_arguments import pool_limit, uses_geth_log_index
 from quorumkit.engines.bft.fork_time import fork_flags
 from quorumkit.engines.bft.keys import KEYS, LAST_HEIGHT, NODE_KEY, SIGNED, VALIDATOR_KEY, is_in_device, signing_state
-from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC, IDLE, NO_KEYS, RPC_SOCKET, SIGNER_SOCKET, VOTES_SOCKET
+from quorumkit.engines.bft.paths import (
+    CAUGHT_UP,
+    GETH_IPC,
+    IDLE,
+    NO_KEYS,
+    REPAIRED_AT,
+    RPC_SOCKET,
+    SIGNER_SOCKET,
+    VOTES_SOCKET,
+)
 from quorumkit.engines.bft.peers import LIGHT_PORT, PORT
 from quorumkit.engines.bft.validators.validator_contract import MAX_VALIDATORS
 from quorumkit.engines.bft.versions.version_files import note_rejection, read_versions
@@ -30,7 +39,14 @@ from quorumkit.engines.geth_common.engine import (
     GethEngine,
     dialled_first,
 )
-from quorumkit.engines.geth_common.json_rpc import NO_PORTS, PRIVATE_STATE, RPC_SERVER, json_rpc_server, json_rpc_tasks
+from quorumkit.engines.geth_common.json_rpc import (
+    NO_PORTS,
+    PRIVATE_STATE,
+    RPC_SERVER,
+    SERVED_RESULTS,
+    json_rpc_server,
+    json_rpc_tasks,
+)
 from quorumkit.engines.geth_common.log_messages import exit_reason, is_hang_message
 from quorumkit.engines.process_spec import (
     HttpReadinessProbe,
@@ -197,7 +213,7 @@ class BftEngine(GethEngine):
         from quorumkit.engines.bft.recovered_chain import RECOVERED_HOME
 
         shared = [*_CLIENT_CHAIN, *(_STORE / name for name in _DECIDED)]
-        excluded = (*EXCLUDED, RECOVERED_HOME, IDLE, _LOG_INDEX, Path("data/geth/blobpool"), _STORE)
+        excluded = (*EXCLUDED, RECOVERED_HOME, REPAIRED_AT, IDLE, _LOG_INDEX, Path("data/geth/blobpool"), _STORE)
         return BackupRules(shared=tuple(shared), height_files=(COMMITTED_FILE,), excluded=excluded)
 
     def chain_height(self, directory: Path) -> int:
@@ -222,7 +238,8 @@ class BftEngine(GethEngine):
         from quorumkit.engines.bft.committed import COMMITTED_FILE, read_committed
 
         files = {SIGNED: signing_state(LAST_HEIGHT if alone else self.chain_height(directory))}
-        if not alone and (directory / PRIVATE_STATE).is_dir() and (last := read_committed(directory / COMMITTED_FILE)):
+        has_results = any((directory / store).is_dir() for store in (PRIVATE_STATE, SERVED_RESULTS))
+        if not alone and has_results and (last := read_committed(directory / COMMITTED_FILE)):
             files[_RESTORED_AT] = f"{last.hash}\n".encode()
         return files
 

@@ -23,3 +23,6 @@ VOTES_SOCKET = Path("cometbft/votes.sock")
 """CometBFT listens on this socket for the signer of a validator key that is in a device."""
 CONFIG = Path("cometbft/config/config.toml")
 GENESIS = Path("cometbft/config/genesis.json")
+
+REPAIRED_AT = Path("data/repaired-at.json")
+"""The node's last committed block from before a repair, until it has that block again."""

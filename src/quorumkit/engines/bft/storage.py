@@ -6,22 +6,29 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile
+from quorumkit.engines.bft.committed import COMMITTED_FILE, CommittedFile, read_committed
 from quorumkit.engines.bft.keys import SIGNED
 from quorumkit.engines.bft.light.light_client import ask_by_http, latest_blocks
-from quorumkit.engines.bft.paths import CONFIG, GENESIS
+from quorumkit.engines.bft.paths import CONFIG, GENESIS, REPAIRED_AT
 from quorumkit.engines.bft.peers import light_urls, named_members
 from quorumkit.engines.bft.recovered_chain import consensus_genesis_of
 from quorumkit.engines.bft.recovery.recovery_plans import lacks_recovery
-from quorumkit.engines.geth_common.json_rpc import PRIVATE_STATE
+from quorumkit.engines.geth_common.json_rpc import PRIVATE_STATE, SERVED_RESULTS
 from quorumkit.engines.storage import DATABASE_DAMAGE
 from quorumkit.errors import NodeError
 from quorumkit.model.stores import HISTORY, PRIVATE_HISTORY, DataStore, Storage, StoreName
+from quorumkit.util.files import write_atomic
 
 if TYPE_CHECKING:
     from quorumkit.model.node_record import NodeRecord
 
-_PRIVATE_STATE = DataStore("private-state", (PRIVATE_STATE,), rf"{PRIVATE_STATE}[:/ ]|private store: ")
+_PRIVATE_STATE = DataStore("private-state", (PRIVATE_STATE,), rf"{PRIVATE_STATE}[:/ ]")
+_SERVED_RESULTS = DataStore(
+    "served-results",
+    (SERVED_RESULTS,),
+    rf"{SERVED_RESULTS}[:/ ]",
+    caution="; the node then takes its present private results for those that it has served",
+)
 _CONSENSUS = DataStore(
     "consensus",
     tuple(SIGNED.with_name(name) for name in ("cs.wal", "evidence.db", "state.db", "blockstore.db")),
@@ -39,12 +46,12 @@ _CHAIN = DataStore(
 
 _SCRATCH = (
     *("data/geth/blobpool", "data/geth/nodes", "cometbft/config/addrbook.json"),
-    *("data/geth/chaindata/OPTIONS-*", f"{PRIVATE_STATE}/OPTIONS-*"),
+    *("data/geth/chaindata/OPTIONS-*", f"{PRIVATE_STATE}/OPTIONS-*", f"{SERVED_RESULTS}/OPTIONS-*"),
 )
 
 
 def storage(record: NodeRecord) -> Storage:
-    private = [_PRIVATE_STATE] if record.tm else []
+    private = [_PRIVATE_STATE, _SERVED_RESULTS] if record.tm else []
     return Storage((*private, _LAST_VOTE, _CONSENSUS, _CHAIN, HISTORY, PRIVATE_HISTORY), _SCRATCH, (CONFIG, GENESIS))
 
 
@@ -57,3 +64,10 @@ async def check_repair(directory: Path, record: NodeRecord, stores: Collection[S
     shown = await latest_blocks(genesis, light_urls(record), ask_by_http, named=named_members(record))
     if not shown and not await lacks_recovery(directory, record):
         raise NodeError("no other node has shown that it has the chain", hint="start the others, or restore a backup")
+
+
+def note_repair(directory: Path) -> None:
+    """See `StoreKeeper.note_repair`. A repair that has not ended yet may have noted a later block."""
+    last, noted = read_committed(directory / COMMITTED_FILE), read_committed(directory / REPAIRED_AT)
+    if last is not None and (noted is None or noted.height < last.height):
+        write_atomic(directory / REPAIRED_AT, (directory / COMMITTED_FILE).read_bytes())

@@ -31,6 +31,9 @@ meant to be private. Its source is in the folder `rpc` of the repository."""
 PRIVATE_STATE = Path("data/private")
 """The state of private contracts. The node builds it again from the chain and the payloads if it is missing."""
 
+SERVED_RESULTS = PRIVATE_STATE.with_suffix(".served")
+"""Digests of the private results that the node has served, which outlast a repair of that state."""
+
 NO_PORTS = ("--http", "--http.addr=", "--ws", "--ws.addr=")
 """Flags that close geth's own HTTP and WebSocket ports, regardless of the configuration file and environment
 (cmd/utils/flags.go, setHTTP). The settings in the file are for the JSON-RPC server."""

@@ -43,6 +43,8 @@ class VoidMotion(Motion):
             f"{listed(self._parties)} goes on; if a payload was lost after it had run, results from block "
             f"{hold['block']} on change, so approve only if no party can return with the payload"
         )
+        if others := hold.get("otherGroups"):
+            subject += f"; the vote is also cast in {others} more group{'s' * (others > 1)} with a party that has left"
         labels = {party.name: party.alias for party in self._parties}
         super().__init__(f"void-{short(hold['id'])}", subject, lambda name: labels.get(name) or name)
 

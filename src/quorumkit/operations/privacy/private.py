@@ -491,6 +491,9 @@ class PartyMotion(Motion):
         subject = f"change the parties of {contracts} from {listed(proposal.before)} to {listed(proposal.after)}"
         if not proposal.before:
             subject = f"import {contracts} for {listed(proposal.after)} (`migrate` approves that)"
+        if proposal.notice:
+            voters, absent = [], listed(proposal.missing)
+            subject += f", which the others have done without {absent}; approve only if they had denied it"
         return cls(clients, proposal.address, [*voters, *proposal.missing], subject)
 
     async def tally(self) -> Tally:

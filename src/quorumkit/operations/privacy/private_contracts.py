@@ -130,6 +130,8 @@ class Proposal:
     group: GroupAfter | None = None
     """None unless the change is open."""
     warnings: tuple[str, ...] = ()
+    notice: bool = False
+    """Whether the other parties have made the change without a node here, which was no member then."""
 
 
 @dataclass(frozen=True)
@@ -414,7 +416,8 @@ def _combine(answers: Mapping[str, _Answers], unreachable: Mapping[str, str]) ->
                 state = "behind" if answer.is_behind else "waiting" if contract.get("unreachable") else state
             copies.setdefault(contract["address"], {})[name] = contract | {"state": state}
         for proposal in answer.proposals:
-            if proposal["address"] not in proposals or proposal["state"] == "approved":
+            is_open_notice = proposal.get("notice") and proposal["state"] == "open"
+            if proposal["address"] not in proposals or proposal["state"] == "approved" or is_open_notice:
                 proposals[proposal["address"]] = proposal
             # Each node warns about the contracts that it has.
             warnings.setdefault(proposal["address"], {}).update(dict.fromkeys(warnings_of(proposal)))
@@ -458,6 +461,7 @@ def _proposal(known: Mapping[str, Party], answer: dict[str, Any], warnings: Iter
         answer["state"],
         GroupAfter.read(answer),
         tuple(warnings),
+        bool(answer.get("notice")),
     )
 
 

@@ -24,8 +24,8 @@ from quorumkit.engines.bft.bridge.engine_api import (
 )
 from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.cometbft import CometSession, comet_session
-from quorumkit.engines.bft.committed import COMMITTED_FILE, COPIED_AT, Committed, CommittedFile
-from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC
+from quorumkit.engines.bft.committed import COMMITTED_FILE, COPIED_AT, Committed, CommittedFile, read_committed
+from quorumkit.engines.bft.paths import CAUGHT_UP, GETH_IPC, REPAIRED_AT
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting, result_of
 from quorumkit.model.stores import ANY_NODE, repair_command
@@ -371,14 +371,15 @@ _HEAD_POLL = 0.05  # seconds
 
 
 async def serve(context: TaskContext) -> None:
-    """Creates the file `CAUGHT_UP` once geth has the block that was the last committed one at the start."""
+    """Creates the file `CAUGHT_UP` once geth has the last block that was committed before the start, or a repair."""
     mark = context.directory / CAUGHT_UP
     mark.unlink(missing_ok=True)
     remembered = CommittedFile(context.directory / COMMITTED_FILE)
     last = None if remembered.is_empty else remembered.last
     context.ready()
-    if last is not None:
-        await _wait_for_block(context.directory / GETH_IPC, last, context.log)
+    for block in filter(None, (last, read_committed(context.directory / REPAIRED_AT))):
+        await _wait_for_block(context.directory / GETH_IPC, block, context.log)
+    (context.directory / REPAIRED_AT).unlink(missing_ok=True)
     mark.parent.mkdir(exist_ok=True)
     mark.touch()
     await asyncio.Event().wait()

@@ -1,0 +1,529 @@
+package private
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"math/big"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+)
+
+// A generated life of A, B and C with one or two cheats. It checks the promises of docs/explanation/private-finality.md:
+//
+//  1. No answer of an honest node changes, and no incident is reported.
+//  2. Honest parties agree.
+//  3. Groups without a cheat that read no group with one take every write, and never wait for a cheat.
+//  4. A rebuilt node answers like one that never stopped.
+//  5. After the cheats' expulsion and one vote, every group takes writes again, without the cheats' payloads.
+//
+// At the end it damages a payload, and expects the guard to stop its group.
+
+// lives runs more seeds than the usual few: go test ./internal/private -run TestCheats -lives 1000 -timeout 0
+var lives = flag.Uint64("lives", 3, "number of generated lives with cheats, from the seed on")
+
+func TestCheatsBreakNoPromise(t *testing.T) {
+	t.Parallel()
+	for offset := range *lives {
+		t.Run(fmt.Sprint("SEED=", seed()+offset), func(t *testing.T) {
+			t.Parallel()
+			l := newLife(t, seed()+offset)
+			defer l.explainFailure()
+			for range 40 {
+				l.round()
+			}
+			l.checkWayOut()
+			l.checkRebuild()
+			l.checkGuard()
+			t.Log(len(l.answers), "answers;", l.counts)
+		})
+	}
+}
+
+// The first of a life's contracts have no cheat as a party, and keep their parties.
+const (
+	dealBox = iota // reads pricesBox
+	pricesBox
+	undisturbedBoxes
+)
+
+type life struct {
+	*consortium
+	cheats     []cheat
+	isExpelled bool
+	groups     [][]string // the first parties of each contract
+	publicBox  common.Address
+	firstBlock uint64 // after the contracts' creation
+
+	nextStored  *types.Transaction // signed for /storeraw and not sent yet, or sent on a chain that was lost
+	undisturbed []common.Hash      // writes to the undisturbed contracts since the last block that was checked
+
+	// The cheats draw from these values.
+	published []*types.Transaction
+	records   [][]byte
+	names     [][]byte
+	hashes    []common.Hash
+}
+
+func newLife(t *testing.T, seed uint64) *life {
+	l := &life{groups: [][]string{ab, abc, allParties, abd, {"B", "C"}, {"C", "D"}}, names: [][]byte{{}}, hashes: []common.Hash{{1}}}
+	cheating := []string{"D", "E"}[:1+seed%2]
+	if len(cheating) > 1 {
+		l.groups = append(l.groups, []string{"A", "C", "D", "E"})
+	}
+	l.consortium = newConsortium(newNetwork(t, slices.Concat(honestParties, cheating)...).upgrade(), seed)
+	for _, party := range cheating {
+		l.cheats = append(l.cheats, cheat{l, party})
+	}
+	l.publicBox = crypto.CreateAddress(l.account(1), 0)
+	l.public(1, nil, box)
+	for _, parties := range l.groups {
+		_, contract := l.private(l.nodes[parties[0]], 0, nil, box, parties...)
+		l.contracts = append(l.contracts, contract)
+	}
+	l.firstBlock = l.commit(l.all()...)
+	l.awaitTagsOnly(l.honest()...)
+	l.signNextStored()
+	l.observe(l.firstBlock)
+	l.setRecoveryWait(20 * time.Millisecond) // senders refuse at once
+	return l
+}
+
+func (l *life) honest() []*Node { return []*Node{l.nodes["A"], l.nodes["B"], l.nodes["C"]} }
+
+func (l *life) cheating() (parties []string) {
+	for _, c := range l.cheats {
+		parties = append(parties, c.party)
+	}
+	return parties
+}
+
+func (l *life) explainFailure() {
+	for _, party := range honestParties {
+		if l.Failed() {
+			l.Logf("%s: %+v", party, l.nodes[party].Status())
+		}
+	}
+}
+
+func (l *life) round() {
+	first := l.nodes["A"].Block()
+	for range 1 + l.IntN(3) {
+		oneOf(l.consortium, l.cheats).act()
+	}
+	for range 1 + l.IntN(2) {
+		l.honestStep()
+	}
+	head := l.commit(l.all()...)
+	l.checkUndisturbed()
+	for block := min(first+1, head); block <= head; block++ {
+		l.observe(block)
+	}
+	l.observe(1 + l.Uint64N(head))
+	l.accident()
+}
+
+func (l *life) honestStep() {
+	party := oneOf(l.consortium, honestParties)
+	x, contract := l.nodes[party], oneOf(l.consortium, l.contracts[undisturbedBoxes:])
+	parties, _ := x.writableParties(contract)
+	switch action := l.IntN(100); {
+	case action < 15:
+		l.writeUndisturbed(dealBox)
+	case action < 20:
+		l.writeUndisturbed(pricesBox)
+	case action < 32:
+		l.sendStored()
+	case action < 58 && parties != nil:
+		l.try(party, nil, summing(oneOf(l.consortium, []common.Address{contract, l.contracts[undisturbedBoxes]}), contract, 1), parties)
+	case action < 66 && parties != nil:
+		request := adding(oneOf(l.consortium, allParties), contract)
+		if slices.Contains(parties, request.Add[0]) {
+			request = removing(request.Add[0], contract)
+		}
+		if plan, err := x.PlanChange(l.Context(), request); err == nil && overlaps(without(parties, request.Remove...), honestParties) {
+			l.try(party, nil, plan.Data, nil)
+		}
+	case action < 80:
+		l.answerChanges(true)
+	case action < 90:
+		l.voteToVoid()
+	default:
+		l.exchange()
+	}
+}
+
+// try sends a transaction unless the node refuses.
+func (l *life) try(sender string, to *common.Address, data []byte, parties []string) {
+	patience, cancel := context.WithTimeout(l.Context(), 2*time.Second) // a cheat need not sign an opening
+	defer cancel()
+	t := &Transaction{From: l.account(0), Nonce: l.nonces[l.account(0)], To: to, Data: data, Gas: 5_000_000}
+	if marker, err := l.nodes[sender].deliverNow(patience, t, "", parties); err == nil {
+		l.public(0, &MarkerAddress, marker)
+		l.counts["sent"]++
+	}
+}
+
+func (l *life) writeUndisturbed(box int) {
+	tx, _ := l.private(l.nodes[oneOf(l.consortium, ab)], 0, nil, summing(l.contracts[pricesBox], l.contracts[box], 1), l.groups[box]...)
+	l.undisturbed = append(l.undisturbed, tx)
+}
+
+func (l *life) signNextStored() { l.nextStored = l.stored("B", &l.contracts[dealBox], write(1, 80)) }
+
+// sendStored sends a transaction from /storeraw. It is refused if a cheat has announced it first, which the manual states as a limit.
+func (l *life) sendStored() {
+	tx := l.nextStored
+	l.stored("B", &l.contracts[dealBox], write(1, 80)) // a restore may have lost the data
+	l.nonces[l.account(2)] = tx.Nonce() + 1
+	if err := l.nodes["B"].DeliverStored(l.Context(), tx, &Transaction{Data: write(1, 80)}, "", ab); err == nil {
+		l.undisturbed = append(l.undisturbed, tx.Hash())
+		l.counts["stored"]++
+	} else if !slices.ContainsFunc(l.published, func(marker *types.Transaction) bool {
+		return slices.Equal(marker.Data()[:announcedBytes], announcedName(tx.Hash()))
+	}) {
+		l.Fatal(err)
+	}
+	l.publish(tx)
+	l.signNextStored()
+}
+
+// answerChanges has operators decline each notice of their removal, and approve every other change, whoever has proposed it.
+func (l *life) answerChanges(approves bool) {
+	for party, x := range l.nodes {
+		changes, _ := x.PartyChanges()
+		for _, change := range changes {
+			switch {
+			case change.State != ChangeOpen || l.isExpelled && !slices.Contains(honestParties, party):
+			case change.IsNotice:
+				x.AnswerNotice(l.Context(), change.Address, false)
+			case approves && !change.HasApproved && overlaps(x.proposalAt(&change.Address).after(), honestParties):
+				l.try(party, &change.Address, ExtensionVote(true), nil)
+			}
+		}
+	}
+}
+
+// exchange has the honest parties pass on what they have, as their transaction managers do.
+func (l *life) exchange() {
+	for range 2 {
+		for _, from := range honestParties {
+			for _, to := range honestParties {
+				l.deliver(from, to)
+			}
+		}
+	}
+}
+
+// voteToVoid has most parties vote on one of their holds. The cheats often agree, and then deliver the payload or not.
+func (l *life) voteToVoid() {
+	for _, x := range l.honest() {
+		for _, held := range x.Status().Held {
+			if offer, _ := x.offer(partiesHash(held.Parties)); offer != nil && held.CanVoid && l.IntN(5) > 0 {
+				x.Void(l.Context(), held.ID, true) // the hold may have ended
+				for _, c := range l.cheats {
+					if l.IntN(4) > 0 {
+						c.agreeToVoid(*offer.motion)
+					}
+				}
+			}
+		}
+	}
+}
+
+// accident restores or rebuilds a node, restores the whole network, or expels the cheats. Their accounts can still send then.
+func (l *life) accident() {
+	party := oneOf(l.consortium, honestParties)
+	switch action := l.IntN(100); {
+	case action < 5:
+		l.backUp(party)
+	case action < 10:
+		l.rebuild(party)
+	case action < 14 && l.backups[party].store != "":
+		l.restore(party)
+		l.edit(party, func(m *fakeManager) { (&fakeManager{payloads: l.everHad[party]}).offerTo(m) })
+	case action < 17:
+		head := l.commit(l.all()...)
+		l.goBack(max(l.firstBlock, head-min(head, 1+l.Uint64N(15))))
+		clear(l.backups) // they are of the lost chain
+		l.signNextStored()
+		l.counts["chains"]++
+	case action < 18:
+		l.expel()
+	default:
+		return
+	}
+	l.commit(l.all()...)
+	for _, x := range l.honest() {
+		l.until("the undisturbed groups are served", func() bool {
+			return x.Judge(x.Block(), Scope{Parties: ab}) == nil && x.Judge(x.Block(), Scope{Parties: abc}) == nil
+		})
+	}
+}
+
+func (l *life) expel() {
+	l.isExpelled = true
+	for _, party := range l.cheating() {
+		l.edit(party, func(m *fakeManager) { m.hasLeft, m.withheld, m.isCutOff = true, honestParties, true }, l.honest()...)
+	}
+}
+
+// goBack restores the whole network to a block. The stores stay as they are, like those that a backup has copied later.
+func (c *consortium) goBack(to uint64) {
+	c.Helper()
+	for _, stop := range c.stops {
+		stop()
+	}
+	c.chain.Commit() // a fork needs an empty pool
+	header, err := c.chain.Client().HeaderByNumber(c.Context(), new(big.Int).SetUint64(to))
+	if err == nil {
+		err = c.chain.Fork(header.Hash())
+	}
+	if err != nil {
+		c.Fatal(err)
+	}
+	c.until("the pool has forgotten the lost transactions", func() bool {
+		c.chain.Rollback()
+		for i := range c.keys {
+			c.nonces[c.account(i)], _ = c.chain.Client().NonceAt(c.Context(), c.account(i), nil)
+			if pending, _ := c.chain.Client().PendingNonceAt(c.Context(), c.account(i)); pending != c.nonces[c.account(i)] {
+				return false
+			}
+		}
+		return true
+	})
+	for question, block := range c.askedAt { // a later answer may rest on a vote that is lost now
+		if block > to {
+			delete(c.answers, question)
+			delete(c.askedAt, question)
+		}
+	}
+	c.network.published = c.nonces[c.account(4)]
+	for party, store := range c.stores {
+		if err := os.WriteFile(filepath.Join(store, restoredFile), []byte(header.Hash().Hex()), 0o600); err != nil {
+			c.Fatal(err)
+		}
+		c.startWith(party, store)
+		c.until("the node has gone back", func() bool { _, err := os.Stat(filepath.Join(store, restoredFile)); return err != nil })
+	}
+}
+
+// checkUndisturbed checks the third promise.
+func (l *life) checkUndisturbed() {
+	for _, tx := range l.undisturbed {
+		l.wantReceipt(tx, "", l.nodes["A"], l.nodes["B"])
+	}
+	l.undisturbed = nil
+	for _, x := range l.honest() {
+		if x.isPrivate(l.publicBox) {
+			l.Error("a public contract has become private")
+		}
+	}
+	for box, contract := range l.contracts[:undisturbedBoxes] {
+		for _, party := range l.groups[box] {
+			x := l.nodes[party]
+			parties, _ := x.Contract(contract)
+			if _, err := x.servedStorage(contract, common.Hash{}, x.Block()); err != nil || !slices.Equal(parties, l.groups[box]) {
+				l.Errorf("%s, the contract of %q: %v", party, parties, err)
+			}
+		}
+	}
+	if l.Failed() {
+		l.FailNow()
+	}
+}
+
+// observe asks the honest nodes about a block, and checks the first two promises. It returns the number of refusals.
+func (l *life) observe(block uint64) (refusals int) {
+	whole, err := l.chain.Client().BlockByNumber(l.Context(), new(big.Int).SetUint64(block))
+	if err != nil {
+		l.Fatal(err)
+	}
+	for _, party := range honestParties {
+		x := l.nodes[party]
+		for _, contract := range l.contracts {
+			refusals += l.observeContract(party, contract, whole)
+		}
+		for _, tx := range whole.Transactions() {
+			if hash := tx.Hash(); x.Judge(block, Scope{Transaction: &hash}) != nil {
+				refusals++
+			} else if receipt, err := x.Receipt(hash, block); err == nil && l.isSameAnswer(x, block, Scope{Transaction: &hash}) {
+				if receipt != nil && receipt.Group == (common.Hash{}) && !l.isOfHonestParty(party, tx) {
+					l.Errorf("%s has a receipt for a payload without a tag: %+v", party, receipt)
+				} else if receipt != nil && receipt.Group == (common.Hash{}) {
+					receipt = nil // the note that a node shows for a copy of its own marker
+				}
+				text, _ := json.Marshal(receipt)
+				if l.record(string(text), party, hash, whole.Hash()); receipt != nil {
+					l.record(string(text), "all parties", hash, whole.Hash())
+				}
+			}
+		}
+		if incidents := x.Status().Incidents; len(incidents) > 0 {
+			l.Error(party, incidents)
+		}
+	}
+	for _, tx := range whole.Transactions() {
+		if isPrivateLike(tx) && !slices.ContainsFunc(l.published, func(known *types.Transaction) bool { return known.Hash() == tx.Hash() }) {
+			l.published = append(l.published, tx)
+		}
+	}
+	for _, difference := range l.changed {
+		l.Error("block", block, difference)
+	}
+	if l.counts["refused"] += refusals; l.Failed() {
+		l.FailNow()
+	}
+	return refusals
+}
+
+func (n *network) awaitTagsOnly(executors ...*Node) {
+	for _, x := range executors {
+		n.until("the node takes only tagged payloads", x.journal.isTagsOnly.Load)
+	}
+}
+
+// isSameAnswer reports whether the gate still lets a question through that it has let through before the answer was read.
+func (l *life) isSameAnswer(x *Node, block uint64, scope Scope) bool {
+	return x.Judge(block, scope) == nil
+}
+
+func (l *life) isOfHonestParty(party string, tx *types.Transaction) bool {
+	l.Lock()
+	defer l.Unlock()
+	payload := l.managers[party].find(tx.Data())
+	return payload != nil && payload.Sender == party
+}
+
+func (l *life) observeContract(party string, contract common.Address, block *types.Block) (refusals int) {
+	x, scope := l.nodes[party], Scope{Addresses: []common.Address{contract}, ReadsState: true}
+	// Before a node gets a contract it shows an empty address, and afterwards it refuses for that time.
+	if err := x.Judge(block.NumberU64(), scope); err == ErrPublic || ReasonOf(err) == ReasonNoHistory {
+		return 0
+	} else if err != nil {
+		return 1
+	}
+	state, done, err := x.at(block.NumberU64())
+	if err != nil {
+		return 1
+	}
+	defer done()
+	if found, _ := state.account(contract); found != nil && l.isSameAnswer(x, block.NumberU64(), scope) {
+		parties, _ := state.parties(found.Parties)
+		digest, _ := state.read(key(digestKey, contract[:]))
+		if l.record(fmt.Sprintf("%q %x", parties, digest), party, contract, block.Hash()); slices.Contains(parties, party) {
+			l.record(fmt.Sprintf("%x", digest), parties, contract, block.Hash())
+		}
+	}
+	return 0
+}
+
+// settle waits until the honest nodes have run all that they can.
+func (l *life) settle() {
+	var before string
+	l.until("the nodes have come to rest", func() bool {
+		l.exchange()
+		l.commit(l.honest()...)
+		var now []any
+		for _, x := range l.honest() {
+			x.ledger.registry.mu.RLock()
+			now = append(now, x.ledger.registry.last)
+			x.ledger.registry.mu.RUnlock()
+			now = append(now, x.Status().Held)
+			if !l.isComplete(x) || slices.ContainsFunc(x.Status().Held, func(h Hold) bool { return h.Cause == CauseVote }) {
+				before = ""
+				return false
+			}
+		}
+		last := before
+		before = fmt.Sprint(now...)
+		return before == last
+	})
+}
+
+// checkWayOut checks the fifth promise.
+func (l *life) checkWayOut() {
+	l.expel()
+	for _, party := range l.cheating() {
+		l.stops[party]()
+		delete(l.nodes, party)
+	}
+	l.setRecoveryWait(time.Minute)
+	l.answerChanges(false)
+	l.settle()
+	for _, cheat := range l.cheating() {
+		for _, x := range l.honest() {
+			held := x.Status().Held
+			if i := slices.IndexFunc(held, func(h Hold) bool { return h.CanVoid && h.Cause != CauseState && slices.Contains(h.Parties, cheat) }); i >= 0 {
+				x.Void(l.Context(), held[i].ID, true) // the vote about the other cheat may have ended the hold
+				l.counts["last votes"]++
+			}
+			l.commit(l.honest()...)
+		}
+	}
+	l.commit(l.honest()...)
+	for _, x := range l.honest() {
+		l.until("one vote has freed all groups", func() bool { return len(x.Status().Held) == 0 && len(x.changeTasks()) == 0 })
+	}
+	for _, contract := range l.contracts {
+		l.commit(l.honest()...)
+		for _, party := range honestParties {
+			if parties, err := l.nodes[party].writableParties(contract); err == nil {
+				l.checkWrite(party, contract, parties)
+				break
+			}
+		}
+	}
+}
+
+// checkWrite removes the cheats from a contract, and writes to it.
+func (l *life) checkWrite(party string, contract common.Address, parties []string) {
+	remaining := without(parties, l.cheating()...)
+	if len(remaining) < len(parties) {
+		l.change(l.nodes, party, ChangeRequest{Contracts: []common.Address{contract}, Remove: without(parties, remaining...)})
+	}
+	tx := l.set(l.nodes[party], 0, contract, 2, 42, remaining...)
+	l.commit(l.honest()...)
+	for _, other := range remaining {
+		l.wantReceipt(tx, "", l.nodes[party], l.nodes[other])
+	}
+}
+
+// checkRebuild checks the fourth promise, on a node that has meanwhile got all that the cheats have withheld.
+func (l *life) checkRebuild() {
+	observeAll := func() {
+		l.untilFree(l.honest()...)
+		for block := range l.nodes["A"].Block() {
+			if refusals := l.observe(block + 1); refusals > 0 {
+				l.Fatalf("%d refusals for block %d", refusals, block+1)
+			}
+		}
+	}
+	observeAll()
+	party := oneOf(l.consortium, honestParties)
+	for _, cheat := range l.cheating() {
+		l.deliver(cheat, party)
+	}
+	l.rebuild(party)
+	observeAll()
+}
+
+// checkGuard changes a payload in a node's store, as a fault of the protocol might, and has the node run its blocks again.
+func (l *life) checkGuard() {
+	marker, _ := l.private(l.nodes["A"], 0, &l.contracts[dealBox], write(3, 1), ab...)
+	block := l.commit(l.honest()...)
+	l.wantReceipt(marker, "", l.nodes["A"])
+	a := l.damageLastPayload("A", write(3, 2))
+	l.until("the node has run all its groups", func() bool { return len(a.currentHolds()) == 0 })
+	if incidents := a.Status().Incidents; len(incidents) != 1 || incidents[0].Block != block {
+		l.Errorf("the guard has not named block %d: %v", block, incidents)
+	}
+}

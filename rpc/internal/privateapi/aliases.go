@@ -1,0 +1,82 @@
+package privateapi
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+)
+
+// A signer knows its transaction by another hash than the chain does: the alias. Several nodes can each send a marker for the same
+// signed transaction, as they do if an application retries at another party. Only the marker that uses the signer's nonce is that
+// transaction, on all parties and for good. Any other marker has done nothing, and the transaction can still run, so the alias
+// never gets such a marker's receipt.
+
+// chainHash returns the chain's hash of a transaction that its signer knows by another hash, the alias. That is a transaction
+// for a private URL, or one with v 37 or 38.
+func (api *API) chainHash(alias common.Hash) (common.Hash, bool) {
+	if hash, isKnown := api.Marker(alias); isKnown {
+		return hash, true
+	}
+	return api.aliases.Get(alias) // it has not run yet
+}
+
+// failureOf returns the reason if this node's marker for an alias has run without using the nonce, and no other marker has used it.
+func (api *API) failureOf(ctx context.Context, alias common.Hash) string {
+	marker, isSent := api.aliases.Get(alias)
+	if _, hasRun := api.Marker(alias); hasRun || !isSent {
+		return ""
+	}
+	var public json.RawMessage
+	if err := api.geth.Call(ctx, &public, "eth_getTransactionReceipt", marker); err != nil || string(public) == "null" {
+		return ""
+	}
+	receipt, _, _ := api.privateResult(ctx, public)
+	if _, hasRun := api.Marker(alias); hasRun || receipt == nil {
+		return ""
+	}
+	return api.WithNames(receipt.Reason) + "; its nonce is not used"
+}
+
+// statusByAlias lets quorumkit_transactionStatus answer for an alias with the state of its marker.
+func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
+	var alias common.Hash
+	if req.DecodeParams(&alias) != nil {
+		return nil, nil
+	}
+	marker, isAlias := api.chainHash(alias)
+	if !isAlias {
+		return nil, nil
+	}
+	return func(ctx context.Context) (any, error) {
+		if reason := api.failureOf(ctx, alias); reason != "" {
+			return map[string]any{"hash": marker, "state": "dropped", "reason": reason}, nil
+		}
+		marker, _ := api.chainHash(alias)
+		return api.outbox.Status(ctx, marker)
+	}, nil
+}
+
+// sendSync answers eth_sendRawTransactionSync for an alias. It fails like a transaction that was dropped if the marker does nothing.
+func (api *API) sendSync(req *jsonrpc.Request, alias common.Hash, send func(context.Context) (common.Hash, error)) (methods.Handler, error) {
+	outcome := func(ctx context.Context, alias common.Hash) (any, error) {
+		if reason := api.failureOf(ctx, alias); reason != "" {
+			return &jsonrpc.Error{Code: jsonrpc.CodeServer, Message: "the transaction was dropped: " + reason, Data: alias}, nil
+		}
+		return api.receiptOf(ctx, alias)
+	}
+	wait, err := api.outbox.Sync(req, alias, outcome, send)
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (any, error) {
+		result, err := wait(ctx)
+		if failure, hasFailed := result.(*jsonrpc.Error); hasFailed {
+			return nil, failure
+		}
+		return result, err
+	}, nil
+}
