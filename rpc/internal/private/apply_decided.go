@@ -73,7 +73,7 @@ func (r *blockRun) applyDecided(h *handover, change decidedChange, step waiting)
 	needsSnapshot := r.registry.needsSnapshot(h, change.Own) || overlaps(change.Own, h.after()) && r.registry.isVoidedSince(change)
 	var received *receivedSnapshot
 	switch {
-	case r.held[partiesHash(h.Before)].At != 0 || r.changing.anyOf(h.Contracts):
+	case r.held[partiesHash(h.Before)].At != 0 || r.changing.precede(h.proposal):
 		step.Cause = CauseGroup
 	case needsSnapshot && change.handover == nil:
 		step.Cause, step.Groups = CauseState, []common.Hash{partiesHash(h.after())}
@@ -105,7 +105,7 @@ func (r *blockRun) applyDecided(h *handover, change decidedChange, step waiting)
 		err = received.adopt(r.state, received.contracts)
 		if !h.isImport() && !overlaps(change.Own, h.Before) {
 			for _, contract := range h.Contracts {
-				r.state.setFlag(key(onTrustKey, contract[:]), true)
+				r.state.setWitnesses(contract, h.witnesses())
 			}
 		}
 	}

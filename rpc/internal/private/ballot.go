@@ -19,6 +19,7 @@ import (
 // voting holds the votes of one group.
 type voting struct {
 	numbers map[string]uint64      // of each party's latest vote
+	counts  map[string]uint64      // of each party's votes
 	open    map[string]*decided    // by party
 	ended   map[subject]*endedVote // their approvers cannot withdraw
 	voided  []voided               // for this node
@@ -59,23 +60,28 @@ type endedVote struct {
 // voided is a reach that is void for this node.
 type voided struct {
 	reach
-	in         uint64 // the block that decided it
-	isAnchored bool
+	in uint64 // the block that decided it
 }
+
+// maxVotes is the number of a party's votes that count in a group. One more counts for each maxVotes blocks, so that a party can
+// neither fill the others' stores, nor ever lose its vote.
+const maxVotes = 1000
 
 // takesVote reports whether a vote is later than the last one of a signer.
 func (g *openedGroup) takesVote(d *decided) bool {
-	vote := d.content()
-	return vote.Span.Last.block() < d.At.block() && slices.ContainsFunc(d.Signers, func(party string) bool { return vote.Number > g.numbers[party] })
+	vote, allowed := d.content(), maxVotes+(d.At.block()-g.keys[0].opened)/maxVotes
+	isNew := func(party string) bool { return vote.Number > g.numbers[party] && g.counts[party] < allowed }
+	return vote.Span.Last.block() < d.At.block() && slices.ContainsFunc(d.Signers, isNew)
 }
 
 // countVote replaces the open vote of the signers. A vote for the empty span withdraws it.
 func (g *openedGroup) countVote(d *decided) {
 	if g.open == nil {
-		g.numbers, g.open, g.ended = map[string]uint64{}, map[string]*decided{}, map[subject]*endedVote{}
+		g.numbers, g.counts, g.open, g.ended = map[string]uint64{}, map[string]uint64{}, map[string]*decided{}, map[subject]*endedVote{}
 	}
 	for _, party := range d.Signers {
 		if vote := d.content(); vote.Number > g.numbers[party] {
+			g.counts[party]++
 			if g.numbers[party], g.open[party] = vote.Number, d; vote.Span == (span{}) {
 				delete(g.open, party)
 			}
@@ -107,7 +113,7 @@ func (g *openedGroup) endOneVote(block uint64) bool {
 			}
 			for _, each := range g.ended[subject].reaches {
 				if slices.Contains(d.Own, approver) && !slices.ContainsFunc(g.voided, func(v voided) bool { return v.reach == each }) {
-					g.voided = append(g.voided, voided{each, block, vote.content().anchor() != anchor{}})
+					g.voided = append(g.voided, voided{each, block})
 				}
 			}
 			delete(g.open, approver)
@@ -222,25 +228,13 @@ func (r *registry) isVoidedSince(change decidedChange) bool {
 	})
 }
 
-// hasVoidedSince reports whether this node has voted, since it had some head, to void what a group may have used up to a block.
-func (r *registry) hasVoidedSince(group common.Hash, block, head uint64) bool {
-	parties := r.standing(group).parties
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	for _, g := range r.groups {
-		isSince := func(v voided) bool { return v.isAnchored && v.First.block() <= block && v.in > head }
-		if parties != nil && slices.ContainsFunc(g.voided, isSince) && isSubset(parties, g.parties) {
-			return true
-		}
-	}
-	return false
-}
-
 // promise covers the votes that this node has sent, and that may not be on the chain yet.
 type promise struct {
 	Number uint64
 	Span   span
 	IsWide bool `rlp:"optional"`
+	// Served is the vote's first step if the node had served that before it lost the payload; see reopenVoided.
+	Served position `rlp:"optional"`
 }
 
 // ballot is like that of the registry, and also counts this node's promise.

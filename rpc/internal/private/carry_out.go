@@ -88,7 +88,7 @@ func (k *Keeper) checkChange(ctx context.Context, m *motion, isTrial bool) error
 		return errors.New("the change has been carried out")
 	}
 	k.lock.RLock()
-	isHeld := k.holds[partiesHash(p.Before)].At != 0 || k.changing.anyOf(p.Contracts)
+	isHeld := k.holds[partiesHash(p.Before)].At != 0 || k.changing.precede(p)
 	k.lock.RUnlock()
 	if isHeld {
 		return fmt.Errorf("%w, as the contracts are held", errBehind)

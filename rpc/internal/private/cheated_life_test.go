@@ -89,10 +89,11 @@ func newLife(t *testing.T, seed uint64) *life {
 		_, contract := l.private(l.nodes[parties[0]], 0, nil, box, parties...)
 		l.contracts = append(l.contracts, contract)
 	}
-	l.firstBlock = l.commit(l.all()...)
+	created := l.commit(l.all()...)
 	l.awaitTagsOnly(l.honest()...)
+	l.firstBlock = l.commit(l.all()...)
 	l.signNextStored()
-	l.observe(l.firstBlock)
+	l.observe(created)
 	l.setRecoveryWait(20 * time.Millisecond) // senders refuse at once
 	return l
 }
@@ -387,7 +388,7 @@ func (l *life) observe(block uint64) (refusals int) {
 
 func (n *network) awaitTagsOnly(executors ...*Node) {
 	for _, x := range executors {
-		n.until("the node takes only tagged payloads", x.journal.isTagsOnly.Load)
+		n.until("the node takes only tagged payloads", func() bool { return x.journal.isTagsOnly.Load() || n.commit(x) == 0 })
 	}
 }
 

@@ -27,6 +27,11 @@ var errStartOver = errors.New("earlier blocks run again")
 func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error {
 	x.running.Lock()
 	defer x.running.Unlock()
+	if isLatest {
+		if err := x.endUntagged(b); err != nil {
+			return err
+		}
+	}
 	from := x.head
 	if err := x.learn(ctx, b); err != nil || x.head != from {
 		return cmp.Or(err, errStartOver)

@@ -78,8 +78,11 @@ func (x *Executor) step(ctx context.Context) (hasMore bool, err error) {
 	if hasMore, err = x.resume(ctx); err == nil {
 		err = x.serveUpToHead(ctx)
 	}
+	if err == nil && !x.journal.isTagsOnly.Load() {
+		_, err = x.noteUntaggedNeeded()
+	}
 	if err == nil {
-		err = errors.Join(x.noteServed(), x.endUntagged())
+		err = x.noteServed()
 	}
 	return hasMore || x.head.Number < x.present, err
 }
@@ -254,5 +257,9 @@ func (x *Executor) leaveFork(ctx context.Context, present uint64) error {
 	if err != nil || isLatest && x.head.Number > present {
 		return err // geth is behind, as after a crash, on the same chain
 	}
-	return x.rollBack(last, true)
+	header, err := headerAt(ctx, x.geth, last)
+	if err != nil {
+		return err
+	}
+	return x.leaveChainAfter(ctx, header.Hash())
 }

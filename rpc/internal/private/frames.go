@@ -123,7 +123,7 @@ const notShared = "where there is no contract that all parties of the transactio
 func (g *guard) enterCreation(from, to common.Address) {
 	g.creators[to] = from
 	if must(g.view.contract(from)) != nil {
-		g.view.onTrust[from] = must(g.view.private.has(key(onTrustKey, from[:])))
+		g.view.witnesses[from] = must(g.view.private.witnesses(from))
 	}
 	for creator := range g.ancestors(to) {
 		if must(g.view.contract(creator)) != nil && must(g.view.private.has(childIDOf(to).key(creator))) {
@@ -145,18 +145,18 @@ func (g *guard) displaces(creator, a common.Address) bool {
 	v := g.view
 	own := v.registry.standing(v.group)
 	mayBeOldChild := must(newState(v.private.from, own.cutoff).has(key(accountKey, creator[:])))
-	isInvented := must(v.private.has(key(onTrustKey, a[:]))) && !g.descendsFromTrusted(a)
+	isInvented := must(v.private.isInvented(a, v.tx.Parties)) && len(g.inheritedWitnesses(a)) == 0
 	return own.needsTagsIn(v.private.block+1) && !mayBeOldChild && (isInvented || !must(v.registry.isProtected(v.private, a)))
 }
 
-// descendsFromTrusted reports whether a new contract descends from one that this node has taken on trust.
-func (g *guard) descendsFromTrusted(a common.Address) bool {
+// inheritedWitnesses returns the witnesses of the existing contract that a new contract descends from.
+func (g *guard) inheritedWitnesses(a common.Address) []string {
 	for creator := range g.ancestors(a) {
-		if g.view.onTrust[creator] {
-			return true
+		if witnesses := g.view.witnesses[creator]; len(witnesses) > 0 {
+			return witnesses
 		}
 	}
-	return false
+	return nil
 }
 
 // mayHideContract reports whether a private contract that this node lacks could be at an address that the transaction has used.

@@ -243,8 +243,9 @@ func (g *guard) keep() error {
 		} else {
 			after.Parties = private.addGroup(g.view.tx.Parties)
 			after.setMandatory(slices.Concat(g.view.tx.Mandatory, g.inheritedMandatory(a)))
-			if g.recordChild(a); g.descendsFromTrusted(a) {
-				private.setFlag(key(onTrustKey, a[:]), true)
+			g.recordChild(a)
+			if witnesses := g.inheritedWitnesses(a); witnesses != nil {
+				private.setWitnesses(a, witnesses)
 			}
 		}
 		after.Nonce, after.Code = g.StateDB.GetNonce(a), g.StateDB.GetCodeHash(a)

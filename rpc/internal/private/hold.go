@@ -70,8 +70,11 @@ func (w waiting) mayReplace(parties []string) bool {
 // waitingChanges has the changes of parties that wait, in order. The ledger replaces the list, and never changes it.
 type waitingChanges []hold
 
-func (all waitingChanges) anyOf(contracts []common.Address) bool {
-	return slices.ContainsFunc(all, func(change hold) bool { return slices.ContainsFunc(contracts, change.names) })
+// precede reports whether a change has to wait for one of these.
+func (all waitingChanges) precede(p *proposal) bool {
+	return slices.ContainsFunc(all, func(change hold) bool {
+		return change.mayReplace(p.Before) && slices.ContainsFunc(p.Contracts, change.names)
+	})
 }
 
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.

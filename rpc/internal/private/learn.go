@@ -1,6 +1,7 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -20,7 +21,8 @@ func (x *Executor) learn(ctx context.Context, b *block) error {
 		}
 		x.resumeFrom = 1
 		// Undo before the decision is stored: a process that is killed between the two does both again.
-		err := x.undoConflicts(x.registry.add(d))
+		counted := x.registry.add(d)
+		err := cmp.Or(x.reopenVoided(counted), x.undoConflicts(counted))
 		if err == nil {
 			err = x.store.saveDecision(d)
 		}

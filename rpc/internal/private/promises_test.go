@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/tm"
@@ -572,4 +574,128 @@ func TestRebuiltNodeRefusesUntilItHasTheBlockThatItHadBefore(t *testing.T) {
 	c.commit()
 	c.commit(a)
 	c.wantValue(contract, 0, 0, a)
+}
+
+func (c *consortium) wantNoAlarm(nodes ...*Node) {
+	c.Helper()
+	for _, x := range nodes {
+		if found := x.Status().Incidents; len(found) > 0 {
+			c.Errorf("alarm on %v: %s", x.Manager.LastIdentity().Keys, found[0].Text)
+		}
+	}
+}
+
+func TestGuardAcceptsWritesThatCancelOutInABlockThatRanInParts(t *testing.T) {
+	t.Parallel()
+	c, a, b, _ := finalBoxes(t)
+	c.set(a, 0, c.contracts[2], 7, 5, "B")
+	c.withholding("B", []string{"A"}, func() { c.set(b, 0, c.contracts[2], 7, 0, "A") })
+	c.commit(a, b)
+	c.deliver("B", "A")
+	c.untilFree(a)
+	c.wantNoAlarm(a)
+	a = c.rebuild("A")
+	c.commit(a)
+	c.wantNoAlarm(a)
+}
+
+func TestVoteDoesNotCountAfterARestoreToItsBlock(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, contract := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	marker := c.withheldWrite(contract)
+	saved := c.commit(c.all()...)
+	c.backUp("A")
+	a = c.nodes["A"]
+	c.wait(a, saved)
+	offer, _ := a.offer(partiesHash([]string{"A", "D"}))
+	hash, err := a.Void(t.Context(), offer.id, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.commit(a)
+	vote, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
+	c.stores["A"] = c.copyOf(c.backups["A"].store)
+	c.goBack(saved)
+	a, d = c.nodes["A"], c.nodes["D"]
+	c.deliver("D", "A")
+	c.untilFree(a, d)
+	c.wantReceipt(marker, "", a)
+	c.wantValue(contract, 0, 80, a)
+	c.publishRecord(t.Context(), vote.Data(), common.Address{})
+	offer.Decision.Number = 1
+	d.publishAlone(t.Context(), offer.motion)
+	c.commit(a)
+	c.untilFree(a)
+	c.wantReceipt(marker, "", a)
+}
+
+func TestGuardStillWatchesAfterAVoidInAWiderGroup(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	_, own := c.private(a, 0, nil, box)
+	c.commit(c.all()...)
+	c.holdByMarker(abd)
+	c.commit(c.all()...)
+	c.set(a, 0, own, 0, 80)
+	c.commit(c.all()...)
+	c.wantValue(own, 0, 80, a)
+	c.void(a, b, d)
+	c.untilFree(a)
+	a = c.damageLastPayload("A", write(0, 81))
+	if len(a.Status().Incidents) == 0 {
+		t.Error("no alarm; the value is now", c.value(a, own, 0))
+	}
+}
+
+func TestGuardAcceptsAReceiptThatComesBeforeThatOfAnEarlierStep(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	old := d.ledger.registry.standing(partiesHash(abd)).key
+	d.publishAlone(t.Context(), d.newMotion(decision{Kind: voidVote, Block: d.Block(), Number: 1, Span: span{1, 1}}, abd, ab))
+	c.commit(c.all()...)
+	c.set(a, 0, c.contracts[1], 0, 1, abd...) // opens the group again
+	c.commit(c.all()...)
+	c.withheldWrite(c.contracts[1])
+	hash := make([]byte, 64)
+	c.public(0, &MarkerAddress, old.tagged(hash, markerInput(hash, c.account(0), c.nonces[c.account(0)])))
+	c.commit(c.all()...)
+	c.deliver("D", "A")
+	c.until("A has run it", func() bool { return len(a.currentHolds()) == 0 })
+	c.wantNoAlarm(a)
+}
+
+func TestWitnessCannotEraseTheContractThatItHasHandedOver(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	contract, ad := crypto.CreateAddress(c.account(2), 0), []string{"A", "D"}
+	_, handOver := c.offerInvented(contract)
+	if err := handOver(); err != nil {
+		t.Fatal(err)
+	}
+	c.edit("D", hasLeft, a)
+	c.change(map[string]*Node{"A": a}, "A", removing("D", contract))
+	text, _ := (&Transaction{Version: version4, From: c.account(2), Data: box, Gas: 5_000_000, Parties: ad}).encode()
+	hash, _ := d.Manager.Send(c.Context(), text, "D", []string{"A"}, true)
+	tx := c.public(2, &MarkerAddress, d.ledger.registry.standing(partiesHash(ad)).key.tagged(hash, markerInput(hash, c.account(2), 0)))
+	c.commit(a)
+	c.wantReceipt(tx.Hash(), "collision", a)
+	c.wantContract(a, contract, ContractActive, "A")
+}
+
+func TestOldBlockDoesNotEndThePayloadsWithoutTags(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "A").upgrade()
+	n.commit()
+	a := n.node("A", t.TempDir())
+	a.untaggedNeeded = time.Now().Add(-time.Hour)
+	a.Manager.Refresh(t.Context(), nil)
+	defer a.Close()
+	for _, age := range []time.Duration{2 * time.Hour, 0} {
+		next := &block{header: &types.Header{Number: common.Big1, Time: uint64(time.Now().Add(-age).Unix())}}
+		if err := a.endUntagged(next); err != nil || a.journal.isTagsOnly.Load() != (age == 0) {
+			t.Error(age, err)
+		}
+	}
 }

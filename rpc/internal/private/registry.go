@@ -2,6 +2,7 @@ package private
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -204,6 +205,12 @@ func (r *registry) notFinal() (all [][]string) {
 		}
 	}
 	return all
+}
+
+func (r *registry) opened() []common.Hash {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return slices.Collect(maps.Keys(r.groups))
 }
 
 func (r *registry) isEmpty() bool {

@@ -1,6 +1,7 @@
 package private
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -38,17 +39,31 @@ type servedBlock struct {
 // servedGroup has the results of one group in one block. The zero value stands for none.
 type servedGroup struct {
 	Group     common.Hash
-	Receipts  []fingerprint
+	Receipts  []servedReceipt
 	Contracts fingerprint // of the digests of those that have changed
-	IsOpen    bool        // some of its steps wait, so receipts may follow, and the contracts are not served
+	IsOpen    bool        // some of its steps wait, so it may get more receipts, and the contracts are not served
 	WrittenAt uint64      // the node's head then
+}
+
+type servedReceipt struct {
+	Index  uint // of the transaction in its block
+	Result fingerprint
 }
 
 // agreesWith reports whether two runs of a block can have the same results in the end.
 func (s servedGroup) agreesWith(other servedGroup) bool {
-	both := min(len(s.Receipts), len(other.Receipts))
-	return slices.Equal(s.Receipts[:both], other.Receipts[:both]) && (s.IsOpen || len(other.Receipts) == both) &&
-		(other.IsOpen || len(s.Receipts) == both) && (s.IsOpen || other.IsOpen || s.Contracts == other.Contracts)
+	both := len(s.with(other).Receipts)
+	return (s.IsOpen || len(s.Receipts) == both) && (other.IsOpen || len(other.Receipts) == both) &&
+		len(slices.CompactFunc(s.with(other).Receipts, func(a, b servedReceipt) bool { return a.Index == b.Index })) == both &&
+		(s.IsOpen || other.IsOpen || s.Contracts == other.Contracts)
+}
+
+// with returns the results with the receipts of another run too.
+func (s servedGroup) with(other servedGroup) servedGroup {
+	s.Receipts = slices.Concat(s.Receipts, other.Receipts)
+	slices.SortStableFunc(s.Receipts, func(a, b servedReceipt) int { return cmp.Compare(a.Index, b.Index) })
+	s.Receipts = slices.Compact(s.Receipts)
+	return s
 }
 
 // finalResults returns the results that the final groups have in a block.
@@ -57,7 +72,7 @@ func (l *ledger) finalResults(block uint64, found *record) (map[common.Hash]serv
 	for _, r := range found.Receipts {
 		// The reason is left out, as another release of geth may word it differently.
 		each := results[r.Group]
-		each.Receipts = append(each.Receipts, fingerprintOf(r.Transaction, r.From, r.Contract, r.Status, r.GasUsed, r.Logs, r.Revert))
+		each.Receipts = append(each.Receipts, servedReceipt{r.Index, fingerprintOf(r.Transaction, r.From, r.Contract, r.Status, r.GasUsed, r.Logs, r.Revert)})
 		results[r.Group] = each
 	}
 	state := newState(l.store.db, block)
@@ -67,10 +82,11 @@ func (l *ledger) finalResults(block uint64, found *record) (map[common.Hash]serv
 		}
 		address, _ := contractOf(changed)
 		digest, digestErr := state.read(changed)
+		earlier, earlierErr := readAt(l.store.db, changed, block-1)
 		contract, err := state.account(address)
-		if err = errors.Join(err, digestErr); err != nil {
+		if err = errors.Join(err, digestErr, earlierErr); err != nil {
 			return nil, err
-		} else if contract != nil {
+		} else if contract != nil && !bytes.Equal(digest, earlier) { // a block that has run in parts may have changed it back
 			digests[contract.Parties] = append(digests[contract.Parties], digest)
 		}
 	}
@@ -110,12 +126,16 @@ func (x *Executor) checkBlock(block uint64, found *record, acknowledged ...commo
 		before, now := served[group], results[group]
 		now.Group, now.WrittenAt = group, max(block, x.head.Number)
 		switch {
-		case !wasServed || slices.Contains(acknowledged, group) || x.registry.hasVoidedSince(group, block, before.WrittenAt):
+		case !wasServed || slices.Contains(acknowledged, group):
 		case !before.agreesWith(now):
-			x.stopGroup(group, block)
+			if err := x.stopGroup(group, block); err != nil {
+				return err
+			}
 			now, now.Group = before, group
-		case !before.IsOpen || now.IsOpen && len(now.Receipts) <= len(before.Receipts): // nothing is new
+		case !before.IsOpen || now.IsOpen && len(now.with(before).Receipts) == len(before.Receipts): // nothing is new
 			now, now.Group = before, group
+		default:
+			now = now.with(before)
 		}
 		entry.Groups = append(entry.Groups, now)
 	}
@@ -125,13 +145,24 @@ func (x *Executor) checkBlock(block uint64, found *record, acknowledged ...commo
 	return x.journal.blame(save(x.journal.db, key(servedBlockKey, number(block)), entry, pebble.NoSync))
 }
 
-func (x *Executor) stopGroup(group common.Hash, block uint64) {
+func (x *Executor) stopGroup(group common.Hash, block uint64) error {
 	x.lock.Lock()
 	defer x.lock.Unlock()
-	if first, isStopped := x.differing[group]; !isStopped || block < first {
-		x.differing[group] = block
-		fmt.Printf("WARN %s\n", x.describeDifference(group, block).Text)
+	if first, isStopped := x.differing[group]; isStopped && first <= block {
+		return nil
 	}
+	x.differing[group] = block
+	fmt.Printf("WARN %s\n", x.describeDifference(group, block).Text)
+	return x.saveChecked(pebble.Sync)
+}
+
+// saveChecked stores the last block that agrees with the journal, so that the next start finds the differences again.
+func (x *Executor) saveChecked(options *pebble.WriteOptions) error {
+	agreed := x.checked
+	for _, block := range x.differing {
+		agreed = min(agreed, block-1)
+	}
+	return save(x.store.db, key(checkedKey), agreed, options)
 }
 
 // isAtNewBlock reports whether the next block can be checked at once. While a node catches up or runs blocks again, a later block may
@@ -194,11 +225,7 @@ func (x *Executor) checkUpToHead(ctx context.Context) error {
 // noteChecked lets the gate serve up to a block. The caller holds the lock.
 func (x *Executor) noteChecked(to head) error {
 	x.checked, x.lastServed = to.Number, to
-	agreed := to.Number
-	for _, block := range x.differing { // so that the next start finds them again
-		agreed = min(agreed, block-1)
-	}
-	return errors.Join(x.journal.blame(save(x.journal.db, key(lastServedKey), to, pebble.NoSync)), save(x.store.db, key(checkedKey), agreed, pebble.NoSync))
+	return errors.Join(x.journal.blame(save(x.journal.db, key(lastServedKey), to, pebble.NoSync)), x.saveChecked(pebble.NoSync))
 }
 
 // forgetReplacedBlocks finds out whether the chain was replaced while the private state was being built again.
@@ -236,19 +263,7 @@ func (x *Executor) forgetServed(after uint64) error {
 	}
 	batch := x.journal.db.NewBatch()
 	defer batch.Close()
-	err := each(x.journal.db, key(servedBlockKey), nil, func(at, value []byte) (bool, error) {
-		var entry servedBlock
-		if err := rlp.DecodeBytes(value, &entry); err != nil || binary.BigEndian.Uint64(at[1:]) > after {
-			return false, err
-		}
-		for i, each := range entry.Groups {
-			if each.WrittenAt > after {
-				entry.Groups[i] = servedGroup{Group: each.Group, IsOpen: true}
-				save(batch, at, entry, nil)
-			}
-		}
-		return true, nil
-	})
+	err := x.journal.reopen(batch, 0, func(each servedGroup) bool { return each.WrittenAt > after })
 	batch.DeleteRange(key(servedBlockKey, number(after+1)), upperBound(key(servedBlockKey)), nil)
 	if err = errors.Join(err, save(batch, key(lastServedKey), head{Number: after}, nil)); err == nil {
 		err = batch.Commit(pebble.Sync)
@@ -259,6 +274,51 @@ func (x *Executor) forgetServed(after uint64) error {
 		x.lastServed = head{Number: after}
 	}
 	return x.journal.blame(err)
+}
+
+// reopenVoided lets results change if a vote has ended that this node's operator has cast against a step that the node had served.
+// That concerns the vote's group from there on, and the smaller groups, which may have read it.
+func (x *Executor) reopenVoided(d *decided) error {
+	group := partiesHash(d.Motion.Parties)
+	var promised promise
+	_, err := x.journal.load(key(promiseKey, group[:]), &promised)
+	if err != nil || promised.Served == 0 || !x.registry.ballot(group, nil).isVoid(promised.Served) {
+		return x.journal.blame(err)
+	}
+	batch := x.journal.db.NewBatch()
+	defer batch.Close()
+	err = x.journal.reopen(batch, promised.Served.block(), func(each servedGroup) bool {
+		return isSubset(x.registry.standing(each.Group).parties, d.Motion.Parties)
+	})
+	if promised.Served = 0; err == nil {
+		err = errors.Join(save(batch, key(promiseKey, group[:]), promised, nil), batch.Commit(pebble.Sync))
+	}
+	return x.journal.blame(err)
+}
+
+// reopen forgets some results from a block on.
+func (j *journal) reopen(batch *pebble.Batch, from uint64, isForgotten func(servedGroup) bool) error {
+	return each(j.db, key(servedBlockKey), key(servedBlockKey, number(from)), func(at, value []byte) (bool, error) {
+		var entry servedBlock
+		err := rlp.DecodeBytes(value, &entry)
+		for i, each := range entry.Groups {
+			if isForgotten(each) {
+				entry.Groups[i] = servedGroup{Group: each.Group, IsOpen: true}
+				save(batch, at, entry, nil)
+			}
+		}
+		return true, err
+	})
+}
+
+// hasServed reports whether the journal has the result of a group's step.
+func (j *journal) hasServed(group common.Hash, at position) (bool, error) {
+	var entry servedBlock
+	_, err := j.load(key(servedBlockKey, number(at.block())), &entry)
+	isStep := func(r servedReceipt) bool { return positionOf(at.block(), int(r.Index)) == at }
+	return slices.ContainsFunc(entry.Groups, func(each servedGroup) bool {
+		return each.Group == group && (!each.IsOpen || slices.ContainsFunc(each.Receipts, isStep))
+	}), j.blame(err)
 }
 
 // describeDifference returns the incident of a group whose results differ from the journal from a block on.

@@ -96,6 +96,32 @@ func (s *privateState) setFlag(key []byte, set bool) {
 	}
 }
 
+// witnesses returns the parties whose word this node has taken for a contract, if it has.
+func (s *privateState) witnesses(a common.Address) ([]string, error) {
+	value, err := s.read(key(onTrustKey, a[:]))
+	return strings.Fields(string(value)), err
+}
+
+func (s *privateState) setWitnesses(a common.Address, witnesses []string) {
+	s.changes[string(key(onTrustKey, a[:]))] = []byte(strings.Join(witnesses, " "))
+}
+
+// isInvented reports whether a contract has to give way to one that some parties create at its address. That creation shows that
+// the witnesses have lied. It counts only against a group that still has one of them, and only if the creators have none, or a
+// liar could erase the contract after others have come to rely on it.
+func (s *privateState) isInvented(a common.Address, creators []string) (bool, error) {
+	witnesses, err := s.witnesses(a)
+	if len(witnesses) == 0 || overlaps(witnesses, creators) {
+		return false, err
+	}
+	contract, err := s.account(a)
+	if contract == nil || err != nil {
+		return false, err
+	}
+	parties, err := s.parties(contract.Parties)
+	return overlaps(witnesses, parties), err
+}
+
 // mandatory returns the parties that cannot be removed from the contract.
 func (a *account) mandatory() []string { return strings.Fields(a.Mandatory) }
 

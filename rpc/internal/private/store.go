@@ -46,7 +46,7 @@ const (
 	leftKey      = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
 	effectKey    = 'f' // proposal.id, block: effect of a change of version 4
 	announcedKey = 'v' // announcedName, block: the announcement
-	onTrustKey   = 'z' // address, block: set if this node has only other parties' word that the contract was ever created
+	onTrustKey   = 'z' // address, block: the witnesses, if this node has only their word that the contract was ever created
 
 	sumKey      = 'l' // address: the sum behind the contract's latest digest
 	codeKey     = 'c' // hash: code

@@ -24,17 +24,27 @@ func (j *journal) takesUntagged(marker common.Hash) (bool, error) {
 	return found != nil, j.blame(err)
 }
 
-// endUntagged ends the payloads without tags if nothing needs them any more.
-func (x *Executor) endUntagged() error {
-	if x.journal.isTagsOnly.Load() {
-		return nil
-	}
+// noteUntaggedNeeded notes the time if payloads without tags are still needed. It returns the time from which they can end.
+func (x *Executor) noteUntaggedNeeded() (time.Time, error) {
 	isUnused, err := x.store.hasNoMarkers()
 	if err != nil || x.needsUntagged(isUnused) {
 		x.untaggedNeeded = time.Now()
-		return err
-	} else if !isUnused && time.Since(x.untaggedNeeded) < untaggedQuiet { // the last ones may still be on their way
+		return x.untaggedNeeded.Add(time.Hour), err
+	} else if isUnused {
+		return x.untaggedNeeded, nil
+	}
+	return x.untaggedNeeded.Add(untaggedQuiet), nil // the last ones may still be on their way
+}
+
+// endUntagged ends the payloads without tags before the latest block runs, if nothing has needed them since before that block's
+// time. An older block may belong to a chain that geth is still fetching, and that needs them later.
+func (x *Executor) endUntagged(next *block) error {
+	if x.journal.isTagsOnly.Load() || next.number() <= x.head.Scanned {
 		return nil
+	}
+	end, err := x.noteUntaggedNeeded()
+	if err != nil || int64(next.header.Time) < end.Unix() || time.Now().Before(end) {
+		return err
 	}
 	err = x.store.records(x.head.Number, func(_ uint64, found *record) (more bool, err error) {
 		for _, receipt := range found.Receipts {
@@ -57,7 +67,7 @@ func (x *Executor) endUntagged() error {
 // needsUntagged reports whether a member may still send payloads without tags, or may have some that this node lacks.
 func (x *Executor) needsUntagged(isUnused bool) bool {
 	// A member can claim any version, so a new network does not ask.
-	members, isNew := x.manager.LastIdentity().Members, isUnused && x.head.Number > 0 && x.excludesEarlier != nil && x.excludesEarlier()
+	members, isNew := x.manager.LastIdentity().Members, isUnused && x.excludesEarlier != nil && x.excludesEarlier()
 	isOutdated := func(m tm.Member) bool { return m.IsMember && m.Version < version4 }
 	if !isNew && (len(members) == 0 || slices.ContainsFunc(members, isOutdated)) || len(x.notFinal()) > 0 {
 		return true
@@ -73,7 +83,7 @@ func (x *Executor) needsUntagged(isUnused bool) bool {
 			return true
 		}
 	}
-	return !x.hasRun(x.present) || !isUnused && !x.agreement.recovery.isCurrent()
+	return !isUnused && !(x.hasRun(x.head.Number) && x.agreement.recovery.isCurrent())
 }
 
 // hasNoMarkers reports whether the chain has had no private transaction yet, as in a new network.

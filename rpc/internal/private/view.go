@@ -20,19 +20,19 @@ type view struct {
 	tx       *Transaction
 	group    common.Hash // of the transaction's parties
 
-	created map[common.Address]bool     // by this transaction: their storage begins empty
-	lazy    map[common.Address]bool     // accounts whose public state is read only if a contract asks for it
-	visible map[common.Address]*account // private contracts that the result depends on, and nil for other addresses
-	hidden  map[common.Address]*account // contracts that this node has and the transaction does not see
-	moved   map[common.Address]bool     // hidden contracts that it would see with the parties that they had at the block Seen
-	onTrust map[common.Address]bool     // contracts that have created others; see onTrustKey
+	created   map[common.Address]bool     // by this transaction: their storage begins empty
+	lazy      map[common.Address]bool     // accounts whose public state is read only if a contract asks for it
+	visible   map[common.Address]*account // private contracts that the result depends on, and nil for other addresses
+	hidden    map[common.Address]*account // contracts that this node has and the transaction does not see
+	moved     map[common.Address]bool     // hidden contracts that it would see with the parties that they had at the block Seen
+	witnesses map[common.Address][]string // of the contracts that have created others; see onTrustKey
 }
 
 func newView(private *privateState, public *public, groups *registry, t *Transaction) *view {
 	return &view{
 		private: private, public: public, registry: groups, tx: t, group: partiesHash(t.Parties),
 		lazy: map[common.Address]bool{}, visible: map[common.Address]*account{}, hidden: map[common.Address]*account{},
-		moved: map[common.Address]bool{}, onTrust: map[common.Address]bool{},
+		moved: map[common.Address]bool{}, witnesses: map[common.Address][]string{},
 	}
 }
 

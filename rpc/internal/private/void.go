@@ -186,7 +186,12 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 			continue
 		}
 		// Until this vote is on the chain, one that was sent before may still get there, and end.
-		promised := promise{cast.number + 1, vote.Span, offer.isWide}
+		promised := promise{Number: cast.number + 1, Span: vote.Span, IsWide: offer.isWide}
+		if hasServed, err := k.journal.hasServed(group, vote.Span.First); err != nil {
+			return votes, err
+		} else if hasServed && approves {
+			promised.Served = vote.Span.First
+		}
 		if before := cast.promised; before != (reach{}) {
 			promised.Span = span{min(vote.Span.First, before.First), max(vote.Span.Last, before.Last)}
 			promised.IsWide = before.IsWide && offer.isWide

@@ -92,8 +92,8 @@ func (r *results) propose(t *privateTransaction, p *proposal, address common.Add
 		return refusal, err
 	}
 	isProtected, protectedErr := r.groups.isProtected(r.state, address)
-	isOnTrust, trustErr := r.state.has(key(onTrustKey, address[:]))
-	if err := errors.Join(protectedErr, trustErr); isProtected && !(isOnTrust && p.isTagged) || err != nil { // see guard.displaces
+	isInvented, inventedErr := r.state.isInvented(address, t.Parties)
+	if err := errors.Join(protectedErr, inventedErr); isProtected && !(isInvented && p.isTagged) || err != nil {
 		return errors.New("the proposal's address is taken"), err
 	}
 	if p.isExtension {
