@@ -41,6 +41,14 @@ func (r *registry) admits(d *decided) bool {
 	return false
 }
 
+// wouldCount returns the next decision of the chain as it would count, and whether it would have an effect.
+func (r *registry) wouldCount(d *decided) (*decided, bool) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	d = r.trusted(d)
+	return d, r.admits(d)
+}
+
 // trusted returns a decision without the signatures of this node's retired keys, unless a later key of its own has signed too. A
 // vote has that key as a further party, which is taken out here.
 func (r *registry) trusted(given *decided) *decided {
@@ -57,10 +65,7 @@ func (r *registry) trusted(given *decided) *decided {
 
 // admit checks a record whole. Verifying it takes time for each party that it names, so that comes last.
 func (x *Executor) admit(ctx context.Context, d *decided) (bool, error) {
-	x.registry.mu.RLock()
-	trusted := x.registry.trusted(d)
-	hasEffect := x.registry.admits(trusted)
-	x.registry.mu.RUnlock()
+	trusted, hasEffect := x.registry.wouldCount(d)
 	if !hasEffect || trusted.isNotice() && !x.mayConcernContracts(d) {
 		return false, nil
 	}

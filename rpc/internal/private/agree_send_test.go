@@ -62,9 +62,8 @@ func (n *network) awaitSent(x *Node, party string) int {
 		n.private(x, 0, nil, box) // no other party needs its digest
 		n.commit(x)
 		n.until("nothing is unsent", func() bool {
-			x.agreement.rLockAll()
-			defer x.agreement.rUnlockAll()
-			return len(x.agreement.unsent) == 0 && x.agreement.recovery.isCurrent()
+			backlog := x.backlog()
+			return backlog.Unsent == 0 && backlog.IsCurrent
 		})
 	}
 	n.Lock()
@@ -94,9 +93,7 @@ func TestUndoingBlocksSendsOnlyTheDigestsThatTheyChanged(t *testing.T) {
 	before := n.awaitSent(a, "A")
 	a.Executor.rerun(block)
 	n.until("the block is undone", func() bool {
-		a.agreement.rLockAll()
-		defer a.agreement.rUnlockAll()
-		return a.agreement.recovery.rewinds > 0
+		return a.backlog().Rewinds > 0
 	})
 	if got := n.awaitSent(a, "A") - before; got != 1 || !a.isPrivate(later) {
 		t.Errorf("%d digests were sent again", got)

@@ -20,29 +20,6 @@ import (
 // MarkerAddress is the recipient of all markers, the same as GoQuorum's.
 var MarkerAddress = common.HexToAddress("0x7a")
 
-// Settings configures a Node.
-type Settings struct {
-	Geth    string   // socket of the node's geth
-	Manager string   // socket of the node's transaction manager
-	Store   string   // directory of the private state
-	Always  []string // keys of parties that every new contract has
-
-	// MarkerAccounts is the file in which the node program lists the members' marker accounts. It need not exist.
-	MarkerAccounts string
-	// Secret encrypts the store. It is nil on a node whose keys were never sealed.
-	Secret []byte
-	// RulesContract is the public contract with the roles of accounts, or zero. It must be the same on all nodes.
-	RulesContract common.Address
-	// IdleTime returns the present time while the chain makes no blocks. It may be nil.
-	IdleTime func() (seconds uint64, ok bool)
-
-	// ExcludesEarlierReleases reports whether releases from before version 4 cannot follow the chain. It may be nil.
-	ExcludesEarlierReleases func() bool
-
-	// Publish sends the records and announcements.
-	Publish Publisher
-}
-
 // Transaction is a private transaction, as its payload has it.
 type Transaction struct {
 	From    common.Address
@@ -112,24 +89,13 @@ type Block struct {
 	Removed  bool // the block was undone, as the chain or a payload changed
 }
 
-// Status is the state of an executor.
+// Status is the state of a node.
 type Status struct {
-	Block     uint64    `json:"block"` // last block whose private transactions have run
-	Head      uint64    `json:"head"`  // geth's latest block
-	Contracts int       `json:"contracts"`
-	Stopped   []Stopped `json:"stopped"`
-	Problem   string    `json:"problem,omitempty"`
-	// Syncing is set while the node may not know all its contracts: from its start until it has fetched the payloads that it
-	// lacks and has run the chain, and again while it runs many blocks for a second time.
-	Syncing bool `json:"syncing"`
-	Recovery
-	Reason    string     `json:"reason"` // for which the gate refuses some requests, if any
-	Held      []Hold     `json:"held"`
-	NotFinal  []NotFinal `json:"notFinal"`
-	TagsOnly  bool       `json:"tagsOnly"` // the node takes no more payloads without tags
-	Lacking   []Lacking  `json:"lacking"`
-	Incidents []Incident `json:"incidents"`
-	Failing   []string   `json:"failing"` // changes of parties and votes that keep failing
+	Progress
+	Held     []Hold     `json:"held"`
+	NotFinal []NotFinal `json:"notFinal"`
+	Lacking  []Lacking  `json:"lacking"`
+	Failing  []string   `json:"failing"` // changes of parties and votes that keep failing
 }
 
 // Lacking is a member that has not confirmed some of this node's payloads.
@@ -138,11 +104,4 @@ type Lacking struct {
 	Name     string `json:"name"`
 	Payloads int    `json:"payloads"`
 	Since    int64  `json:"since"`
-}
-
-// Stopped is a contract whose state differs between this node and another party.
-type Stopped struct {
-	Contract common.Address `json:"contract"`
-	Block    uint64         `json:"block"`
-	Party    string         `json:"party"`
 }

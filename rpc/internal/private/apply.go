@@ -71,7 +71,7 @@ func (s *privateState) applyOwnCopy(p *proposal, address common.Address, own []s
 	if err := s.apply(p, left); err != nil || !p.movesGroup() {
 		return true, err
 	}
-	nonces, err := s.nonces(p.groupBefore())
+	nonces, err := s.nonces(groupBefore(p))
 	return true, errors.Join(err, s.moveGroup(p, address, own, nonces))
 }
 
@@ -114,7 +114,7 @@ func (s *privateState) canApply(p *proposal) (refusal, err error) {
 		}
 	}
 	g, err := s.group(before)
-	if err == nil && p.movesGroup() && g != p.groupBefore() {
+	if err == nil && p.movesGroup() && g != groupBefore(p) {
 		return errors.New("the contracts have got another chain id since the proposal"), nil
 	}
 	return nil, err
@@ -176,7 +176,7 @@ func (s *privateState) object(p *proposal, address common.Address) error {
 		s.setFlag(key(leftKey, a[:]), false)
 		s.setEffect(p, address, void)
 		if p.movesGroup() {
-			s.setGroup(p.groupBefore())
+			s.setGroup(groupBefore(p))
 		}
 	}
 	return nil

@@ -16,10 +16,9 @@ import (
 // changeTasks returns a task for each approved change of parties that lacks a decision.
 func (k *Keeper) changeTasks() (tasks []task) {
 	identity := k.manager.LastIdentity()
-	k.lock.RLock()
-	defer k.lock.RUnlock()
-	state := newState(k.store.db, k.head.Number)
-	for address, p := range k.extensions {
+	now, done := k.inspect()
+	defer done()
+	for address, p := range now.extensions {
 		if !p.isTagged || !overlaps(identity.Keys, p.voters()) {
 			continue
 		}
@@ -36,7 +35,7 @@ func (k *Keeper) changeTasks() (tasks []task) {
 			}
 			continue
 		}
-		if change, err := k.changeState(state, address, identity); change != ChangeApproved && err == nil {
+		if change, err := now.changeState(address, identity); change != ChangeApproved && err == nil {
 			continue
 		}
 		// The new parties become a final group first, which only they can do and see.
@@ -87,9 +86,9 @@ func (k *Keeper) checkChange(ctx context.Context, m *motion, isTrial bool) error
 	if _, isDecided := k.registry.change(m.Decision.Change); isDecided {
 		return errors.New("the change has been carried out")
 	}
-	k.lock.RLock()
-	isHeld := k.holds[partiesHash(p.Before)].At != 0 || k.changing.precede(p)
-	k.lock.RUnlock()
+	now, release := k.inspect()
+	isHeld := now.holds[partiesHash(p.Before)].At != 0 || now.changing.precede(p)
+	release()
 	if isHeld {
 		return fmt.Errorf("%w, as the contracts are held", errBehind)
 	}
@@ -120,7 +119,7 @@ func (k *Keeper) checkNoCollision(state *privateState, p *proposal, address comm
 	if !p.movesGroup() {
 		return nil
 	}
-	taken := []uint64{p.groupAfter().firstNonce(network), p.groupLeftBehind(address).firstNonce(network)}
+	taken := []uint64{groupAfter(p).firstNonce(network), groupLeftBehind(p, address).firstNonce(network)}
 	return state.eachGroup(identity.Keys, func(g group, parties []string) error {
 		if !p.concerns(parties) && len(identity.Departed(parties)) == 0 && slices.Contains(taken, g.firstNonce(network)) {
 			return fmt.Errorf("the change would share its nonces with %s: propose it again with --new-chain-id", tm.JoinWithAnd(parties))

@@ -48,11 +48,11 @@ func (n *network) propose(x *Node, request ChangeRequest) (common.Address, *Plan
 
 func (n *network) changeAt(x *Node, address common.Address) PartyChange {
 	n.Helper()
-	changes, err := x.PartyChanges()
+	all, err := x.PartyChanges()
 	if err != nil {
 		n.Fatal(err)
 	}
-	for _, change := range changes {
+	for _, change := range all {
 		if change.Address == address {
 			return change
 		}

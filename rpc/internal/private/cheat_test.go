@@ -241,8 +241,8 @@ func (c cheat) anyMotion() *motion {
 // snapshotMotion returns a motion with an invented state, if possible for a change that waits for its state.
 func (c cheat) snapshotMotion(d decision, parties []string) *motion {
 	x, h := c.node(), &handover{proposal: c.anyProposal()}
-	changes, _ := x.PartyChanges()
-	for _, change := range changes {
+	known, _ := x.PartyChanges()
+	for _, change := range known {
 		if p := x.proposalAt(&change.Address); change.State == ChangeApproved && p != nil {
 			h.proposal, d.Change, parties = p, p.id(change.Address), union(p.after(), (&handover{proposal: p}).witnesses())
 		}
@@ -298,13 +298,13 @@ func (c cheat) sendPayload() {
 	contract, parties := c.ownContract()
 	from, nonce := c.account(1), c.nonces[c.account(1)]
 	t := &Transaction{Version: version4, From: from, Nonce: nonce, Gas: 1e6, Parties: parties, Seen: c.node().Block()}
-	switch changes, _ := c.node().PartyChanges(); c.IntN(5) {
+	switch known, _ := c.node().PartyChanges(); c.IntN(5) {
 	case 0:
 		p := c.anyProposal()
 		t.Data, t.Parties = p.encode(), p.audience()
 	case 1:
-		if len(changes) > 0 {
-			t.To, t.Data = &oneOf(c.consortium, []*PartyChange{&changes[0], &changes[len(changes)-1]}).Address, ExtensionVote(c.IntN(3) > 0)
+		if len(known) > 0 {
+			t.To, t.Data = &oneOf(c.consortium, []*PartyChange{&known[0], &known[len(known)-1]}).Address, ExtensionVote(c.IntN(3) > 0)
 			t.Parties, _ = c.node().Contract(*t.To)
 		}
 	case 2:

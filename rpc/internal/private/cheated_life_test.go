@@ -435,10 +435,7 @@ func (l *life) settle() {
 		l.commit(l.honest()...)
 		var now []any
 		for _, x := range l.honest() {
-			x.ledger.registry.mu.RLock()
-			now = append(now, x.ledger.registry.last)
-			x.ledger.registry.mu.RUnlock()
-			now = append(now, x.Status().Held)
+			now = append(now, x.ledger.registry.latest(), x.Status().Held)
 			if !l.isComplete(x) || slices.ContainsFunc(x.Status().Held, func(h Hold) bool { return h.Cause == CauseVote }) {
 				before = ""
 				return false

@@ -185,7 +185,7 @@ type decided struct {
 	Transaction common.Hash
 	Account     common.Address // that sent the record
 
-	record []byte // until it has been verified
+	record []byte `rlp:"-"` // until it has been verified
 }
 
 func (d *decided) content() *decision { return &d.Motion.Decision }

@@ -175,9 +175,7 @@ func TestWithheldContractIsNoticedAmongManyUnknown(t *testing.T) {
 	n.Unlock()
 	b := n.running("B")
 	n.until("B has no room", func() bool {
-		b.agreement.mu.RLock()
-		defer b.agreement.mu.RUnlock()
-		return len(b.agreement.claims) == 2*maxUnknownContracts
+		return b.backlog().Claims == 2*maxUnknownContracts
 	})
 	n.Lock()
 	manager.failure = ""

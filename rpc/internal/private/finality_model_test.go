@@ -328,12 +328,11 @@ func (c *consortium) heal() {
 		if incidents := x.Status().Incidents; len(incidents) > 0 {
 			c.Error(party, incidents)
 		}
-		x.ledger.registry.mu.RLock()
-		c.counts["changes"] += len(x.ledger.registry.changes)
-		for _, g := range x.ledger.registry.groups {
-			c.counts["voids"] += len(g.voided)
+		changes, _ := x.PartyChanges()
+		c.counts["changes"] += len(changes)
+		for _, group := range x.ledger.registry.opened() {
+			c.counts["voids"] += len(x.ledger.registry.ballot(group, nil).voided)
 		}
-		x.ledger.registry.mu.RUnlock()
 	}
 }
 

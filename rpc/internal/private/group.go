@@ -110,12 +110,12 @@ func digestOfNonces(nonces []accountNonce) common.Hash {
 	return crypto.Keccak256Hash(text)
 }
 
-func (p *proposal) movesGroup() bool   { return p.Group != common.Hash{} }
-func (p *proposal) groupBefore() group { return group{partiesHash(p.Before), p.Group} }
-func (p *proposal) groupAfter() group  { return group{partiesHash(p.after()), p.Group} }
+func (p *proposal) movesGroup() bool { return p.Group != common.Hash{} }
+func groupBefore(p *proposal) group  { return group{partiesHash(p.Before), p.Group} }
+func groupAfter(p *proposal) group   { return group{partiesHash(p.after()), p.Group} }
 
 // groupLeftBehind returns the group that the former parties get by a move.
-func (p *proposal) groupLeftBehind(address common.Address) group {
+func groupLeftBehind(p *proposal, address common.Address) group {
 	before := partiesHash(p.Before)
 	return group{before, crypto.Keccak256Hash([]byte("quorumkit group after a move"), before[:], address[:])}
 }
@@ -141,12 +141,12 @@ func (s *privateState) replaceGroup(parties, origin common.Hash, nonces []accoun
 // the node does not see what else happens to the others. Nonces never go back.
 func (s *privateState) moveGroup(p *proposal, address common.Address, own []string, nonces []accountNonce) error {
 	if overlaps(own, p.Before) {
-		s.setGroup(p.groupLeftBehind(address))
+		s.setGroup(groupLeftBehind(p, address))
 	}
 	if !overlaps(own, p.after()) {
 		return nil
 	}
-	after := p.groupAfter()
+	after := groupAfter(p)
 	s.setGroup(after)
 	for _, each := range nonces {
 		present, err := s.read(after.nonceKey(each.Account))

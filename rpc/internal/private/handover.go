@@ -154,9 +154,9 @@ func (c *Changes) handOver(ctx context.Context) {
 			return
 		}
 		retry = nil
-		c.lock.RLock()
-		proposals := maps.Clone(c.extensions)
-		c.lock.RUnlock()
+		now, done := c.inspect()
+		proposals := maps.Clone(now.extensions)
+		done()
 		for address, p := range proposals {
 			if len(p.joining()) == 0 || p.isTagged {
 				continue
@@ -325,9 +325,9 @@ func (h *handover) nonces(state *privateState) ([]accountNonce, error) {
 		return nil, nil
 	}
 	if h.isLeaving {
-		return state.nonces(h.groupBefore())
+		return state.nonces(groupBefore(h.proposal))
 	}
-	return state.nonces(h.groupAfter())
+	return state.nonces(groupAfter(h.proposal))
 }
 
 // eachPayload splits the contracts' state into the contents of payloads.

@@ -225,9 +225,9 @@ func (k *Keeper) describeHolds() []Hold {
 			Sender: k.agreement.ownerOf(h.Account), Cause: h.Cause, Text: k.agreement.describe(h), Approved: []string{}, Missing: []string{},
 		}
 	}
-	k.lock.RLock()
-	held, changing := k.holds, k.changing
-	k.lock.RUnlock()
+	now, release := k.inspect()
+	held, changing := now.holds, now.changing
+	release()
 	offers, err := k.offers()
 	for group, h := range held {
 		described := describe(h)

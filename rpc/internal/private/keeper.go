@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/crypto"
 	"golang.org/x/sync/singleflight"
 
@@ -51,6 +53,21 @@ type Keeper struct {
 	sentUntagged map[common.Hash]time.Time // when this node last sent a payload without a tag, by group
 }
 
+func newKeeper(x *Executor, settings Settings) *Keeper {
+	c := &Changes{
+		ledger: x.ledger, chain: x.chain, manager: x.manager, agreement: x.agreement, rerun: x.rerun, handing: make(chan struct{}, 1),
+		warned: lru.NewCache[common.Address, []Warning](maxCachedWarnings), noticed: lru.NewCache[common.Hash, *proposal](maxNotices),
+		stagingPath: filepath.Join(settings.Store, "import"), stagingSecret: settings.Secret,
+	}
+	k := &Keeper{
+		ledger: x.ledger, chain: x.chain, manager: x.manager, executor: x, agreement: x.agreement, changes: c, publish: settings.Publish,
+		wake: make(chan struct{}, 1), answers: map[requestID]chan consentMessage{}, attempts: map[common.Hash]*attempt{},
+		invited: map[common.Hash][]string{}, sentUntagged: map[common.Hash]time.Time{},
+	}
+	x.onDecision = func() { wake(c.handing); wake(k.wake) }
+	return k
+}
+
 // A task is a decision that is due. Tasks follow from the state, so a restart loses none.
 type task struct {
 	id    common.Hash
@@ -73,6 +90,7 @@ func (k *Keeper) keep(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { k.receive(ctx) })
+	running.Go(func() { k.changes.handOver(ctx) })
 	for {
 		select {
 		case <-k.wake:
@@ -124,7 +142,11 @@ func (k *Keeper) finish(ctx context.Context, t task, err error) {
 }
 
 // failing describes the tasks that keep failing.
-func (k *Keeper) failing() (texts []string) {
+func (k *Keeper) failing() []string {
+	texts := []string{}
+	for _, text := range k.changes.failingHandovers.Range {
+		texts = append(texts, text.(string))
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, a := range k.attempts {
@@ -132,6 +154,7 @@ func (k *Keeper) failing() (texts []string) {
 			texts = append(texts, fmt.Sprintf("%s: %v", a.what, a.err))
 		}
 	}
+	slices.Sort(texts)
 	return texts
 }
 

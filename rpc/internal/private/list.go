@@ -7,8 +7,6 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
-
-	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // States of a contract.
@@ -18,15 +16,6 @@ const (
 	ContractHeld    = "held"    // this node lacks a payload of its group
 	ContractBlocked = "blocked" // a party is no longer a member, and has to be removed or replaced
 	ContractLeft    = "left"    // this node was removed, and keeps the state that it had then
-)
-
-// States of a party change.
-const (
-	ChangeOpen     = "open"
-	ChangeApproved = "approved" // the nodes carry it out, or this node waits for the contracts' state
-	ChangeDone     = "done"
-	ChangeDeclined = "declined"
-	ChangeVoid     = "void" // the contracts' parties have changed in another way
 )
 
 // ContractInfo describes a private contract.
@@ -94,12 +83,12 @@ func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, err
 	for _, each := range c.agreement.allStopped() {
 		stopped[each.Contract] = true
 	}
-	c.lock.RLock()
-	defer c.lock.RUnlock()
-	state, all := newState(c.store.db, c.head.Number), []ContractInfo{}
+	now, done := c.inspect()
+	defer done()
+	state, all := now.state, []ContractInfo{}
 	chainIDs := map[common.Hash]*hexutil.Big{}
-	addresses := slices.DeleteFunc(slices.Collect(maps.Keys(c.contracts)), func(address common.Address) bool {
-		return c.extensions[address] != nil || page.After != nil && address.Cmp(*page.After) <= 0
+	addresses := slices.DeleteFunc(slices.Collect(maps.Keys(now.contracts)), func(address common.Address) bool {
+		return now.extensions[address] != nil || page.After != nil && address.Cmp(*page.After) <= 0
 	})
 	slices.SortFunc(addresses, common.Address.Cmp)
 	if page.Limit > 0 {
@@ -111,27 +100,27 @@ func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, err
 			return nil, err
 		}
 		if chainIDs[contract.Parties] == nil {
-			g, err := c.chain.groupOf(state, c.contracts[address])
+			g, err := c.chain.groupOf(state, now.contracts[address])
 			if err != nil {
 				return nil, err
 			}
 			chainIDs[contract.Parties] = (*hexutil.Big)(g.ChainID)
 		}
 		info := ContractInfo{
-			ChainID: chainIDs[contract.Parties], Unreachable: identity.Silent(c.contracts[address]),
-			Address: address, Parties: c.contracts[address], Mandatory: orEmpty(contract.mandatory()),
-			Departed: identity.Departed(c.contracts[address]), State: ContractActive, Changes: orEmpty(open[address]),
+			ChainID: chainIDs[contract.Parties], Unreachable: identity.Silent(now.contracts[address]),
+			Address: address, Parties: now.contracts[address], Mandatory: orEmpty(contract.mandatory()),
+			Departed: identity.Departed(now.contracts[address]), State: ContractActive, Changes: orEmpty(open[address]),
 			Final: c.registry.standing(contract.Parties).isFinal(),
 		}
 		if reached := len(info.Parties) - len(info.Unreachable); info.Final && identity.Copies > 0 && reached >= identity.Copies {
 			info.Unreachable = []string{}
 		}
-		switch _, isHeld := c.holdOf(address, c.head.Number); {
-		case c.left[address]:
+		switch {
+		case now.left[address]:
 			info.State, info.ChainID = ContractLeft, nil
-		case stopped[address] || c.differing[contract.Parties] != 0:
+		case stopped[address] || now.judgeServed(contract.Parties) != nil:
 			info.State = ContractStopped
-		case isHeld:
+		case now.isHeld(address):
 			info.State = ContractHeld
 		case len(info.Departed) > 0:
 			info.State = ContractBlocked
@@ -147,10 +136,10 @@ func (c *Changes) PartyChanges() ([]PartyChange, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.lock.RLock()
-	defer c.lock.RUnlock()
-	state := newState(c.store.db, c.head.Number)
-	for address, p := range c.extensions {
+	now, done := c.inspect()
+	defer done()
+	state := now.state
+	for address, p := range now.extensions {
 		missing, err := state.missingVotes(p, address)
 		if err != nil {
 			return nil, err
@@ -161,7 +150,7 @@ func (c *Changes) PartyChanges() ([]PartyChange, error) {
 			WasAbsent:   overlaps(c.manager.LastIdentity().Keys, p.absent()),
 			HasApproved: !overlaps(c.manager.LastIdentity().Keys, missing),
 		}
-		if change.State, err = c.changeState(state, address, c.manager.LastIdentity()); err != nil {
+		if change.State, err = now.changeState(address, c.manager.LastIdentity()); err != nil {
 			return nil, err
 		}
 		all = append(all, change)
@@ -184,55 +173,13 @@ func (p *proposal) request() ChangeRequest {
 	return request
 }
 
-// changeState returns the state of a party change. The caller holds the lock.
-func (l *ledger) changeState(state *privateState, address common.Address, identity *tm.Identity) (string, error) {
-	p := l.extensions[address]
-	outcome, err := state.slot(address, outcomeSlot)
-	if err != nil {
-		return "", err
-	}
-	effect, err := state.effect(p, address)
-	change, isDecided := l.registry.change(p.id(address))
-	isWaiting := false
-	if isDecided {
-		_, isWaiting = l.waitingAt(change.step())
-	}
-	hasLeft := func(voter string) bool {
-		present := identity.PresentKey(voter)
-		return !identity.IsMember(present) || !slices.Contains(p.voters(), present)
-	}
-	switch {
-	case isWaiting:
-		return ChangeApproved, err
-	case outcome == declined:
-		return ChangeDeclined, err
-	case effect == void:
-		return ChangeVoid, err
-	case effect == applied, outcome == approved && p.isExtension && l.contracts[p.Contracts[0]] != nil:
-		return ChangeDone, err
-	case outcome == approved && p.isTagged && !isDecided && slices.ContainsFunc(p.voters(), hasLeft): // its signature is missing
-		return ChangeVoid, err
-	case outcome == approved:
-		return ChangeApproved, err
-	}
-	// A new party may have an old copy of a contract, which says nothing about the present parties.
-	if own := identity.Keys; overlaps(own, p.Before) || !overlaps(own, p.joining()) {
-		for _, contract := range p.Contracts {
-			if parties, ok := l.contracts[contract]; ok && !slices.Equal(parties, p.Before) {
-				return ChangeVoid, err
-			}
-		}
-	}
-	return ChangeOpen, err
-}
-
 // openProposals returns the proposals that still take votes.
 func (c *Changes) openProposals() (map[common.Address]*proposal, error) {
-	c.lock.RLock()
-	defer c.lock.RUnlock()
-	state, open := newState(c.store.db, c.head.Number), map[common.Address]*proposal{}
-	for address, p := range c.extensions {
-		if change, err := c.changeState(state, address, c.manager.LastIdentity()); err != nil {
+	now, done := c.inspect()
+	defer done()
+	open := map[common.Address]*proposal{}
+	for address, p := range now.extensions {
+		if change, err := now.changeState(address, c.manager.LastIdentity()); err != nil {
 			return nil, err
 		} else if change == ChangeOpen {
 			open[address] = p

@@ -166,10 +166,10 @@ func (w *world) check(party string, x *Node) {
 func (n *network) digests(x *Node) map[common.Address]common.Hash {
 	n.Helper()
 	found := map[common.Address]common.Hash{}
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	block := x.head.Number
-	for contract := range x.contracts {
+	now, done := x.inspect()
+	defer done()
+	block := now.state.block
+	for contract := range now.contracts {
 		value, err := readAt(x.store.db, key(digestKey, contract[:]), block)
 		total, failure := sumAt(x.store.db, contract, block)
 		if err != nil || failure != nil {

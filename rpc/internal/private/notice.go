@@ -118,7 +118,7 @@ func (r *blockRun) dependsOnNotice(t *Transaction) (bool, error) {
 		if t.Signed == nil || !n.isOpenFor(t.Parties) || n.At.block() >= r.block.number() {
 			continue
 		}
-		leftBehind := (&proposal{Before: t.Parties}).groupLeftBehind(n.content().Proposal)
+		leftBehind := groupLeftBehind(&proposal{Before: t.Parties}, n.content().Proposal)
 		if _, _, err := t.signer(leftBehind.chainID(r.machine.config.ChainID)); err == nil {
 			present, err := r.state.group(leftBehind.parties)
 			return present != leftBehind, err // version 4 has applied such changes by itself

@@ -157,14 +157,13 @@ func (k *Keeper) checkOpening(ctx context.Context, m *motion) error {
 // checkNoUntaggedChange fails while a change of an earlier version is under way for a group. Its other voters could not know that
 // the group has become final.
 func (k *Keeper) checkNoUntaggedChange(parties []string) error {
-	k.lock.RLock()
-	defer k.lock.RUnlock()
-	state := newState(k.store.db, k.head.Number)
-	for address, p := range k.extensions {
+	now, done := k.inspect()
+	defer done()
+	for address, p := range now.extensions {
 		if p.isTagged || !p.concerns(parties) && !slices.Equal(p.parties(), parties) {
 			continue
 		}
-		if change, err := k.changeState(state, address, k.manager.LastIdentity()); err != nil {
+		if change, err := now.changeState(address, k.manager.LastIdentity()); err != nil {
 			return err
 		} else if change == ChangeOpen || change == ChangeApproved {
 			return fmt.Errorf("the change of parties %v has to end first: approve or decline it", address)

@@ -43,11 +43,11 @@ func (c *Changes) affectedBy(p *proposal) (a affected, err error) {
 	if p.isImport() { // its contracts have no chain id yet
 		return a, nil
 	}
-	c.lock.RLock()
+	now, release := c.inspect()
 	after := p.after()
-	for address, parties := range c.contracts {
+	for address, parties := range now.contracts {
 		switch {
-		case c.extensions[address] != nil || c.left[address]:
+		case now.extensions[address] != nil || now.left[address]:
 		case slices.Equal(parties, after):
 			a.resident = append(a.resident, address)
 		case slices.Equal(parties, p.Before) && p.names(address):
@@ -56,7 +56,7 @@ func (c *Changes) affectedBy(p *proposal) (a affected, err error) {
 			a.staying = append(a.staying, address)
 		}
 	}
-	c.lock.RUnlock()
+	release()
 	state, done := c.latestState()
 	defer done()
 	for _, list := range []*[]common.Address{&a.moving, &a.staying, &a.resident} {
@@ -118,7 +118,7 @@ func (c *Changes) checkMove(identity *tm.Identity, p *proposal) error {
 	state, done := c.latestState()
 	defer done()
 	return state.eachGroup(identity.Keys, func(g group, parties []string) error {
-		if g.origin == p.Group && g != p.groupBefore() && len(identity.Departed(parties)) == 0 {
+		if g.origin == p.Group && g != groupBefore(p) && len(identity.Departed(parties)) == 0 {
 			return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(parties))
 		}
 		return nil
@@ -153,7 +153,7 @@ func (c *Changes) groupAfter(p *proposal) (*GroupAfter, error) {
 	names := c.manager.ListNames
 	switch outdated := identity.Outdated(p.voters(), version3); {
 	case p.movesGroup():
-		after = p.groupAfter().describe(c.chain.ChainConfig().ChainID, p.after())
+		after = groupAfter(p).describe(c.chain.ChainConfig().ChainID, p.after())
 		warn(a.staying, "the group goes to its new parties without them; change their parties too, and they get it back")
 		warn(a.resident, "another group comes to %s, and takes the place of theirs", names(p.after()))
 	case len(a.resident) > 0:

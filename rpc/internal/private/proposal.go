@@ -31,9 +31,9 @@ type proposal struct {
 	// other fields there.
 	Group common.Hash `rlp:"-"`
 
-	isExtension bool        // of version 1
-	isTagged    bool        // of version 4
-	codeHash    common.Hash // set by decodeProposal
+	isExtension bool        `rlp:"-"` // of version 1
+	isTagged    bool        `rlp:"-"` // of version 4
+	codeHash    common.Hash `rlp:"-"` // set by decodeProposal
 }
 
 // departure is a party that leaves.

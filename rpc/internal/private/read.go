@@ -25,6 +25,10 @@ type Reader struct {
 	lastParties *lru.Cache[uint64, []string] // by the chain id of their group, which may have moved since
 }
 
+func newReader(x *Executor) *Reader {
+	return &Reader{x.ledger, x.chain, x.manager, x.agreement, lru.NewCache[uint64, []string](maxCachedGroups)}
+}
+
 // readState reads from the state after a block.
 func readState[T any](r *Reader, block uint64, read func(*privateState) (T, error)) (value T, err error) {
 	state, done, err := r.at(block)

@@ -207,6 +207,13 @@ func (r *registry) notFinal() (all [][]string) {
 	return all
 }
 
+// latest returns the position of the latest decision.
+func (r *registry) latest() position {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.last
+}
+
 func (r *registry) opened() []common.Hash {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

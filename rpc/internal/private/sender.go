@@ -290,10 +290,10 @@ func (s *Sender) tag(ctx context.Context, d *draft, key *tagKey) error {
 			return err
 		}
 	}
-	s.lock.RLock()
-	err := s.judgeServed(key.group)
-	d.key, d.Version, d.Seen = key, version4, s.head.Number
-	s.lock.RUnlock()
+	now, done := s.inspect()
+	err := now.judgeServed(key.group)
+	d.key, d.Version, d.Seen = key, version4, now.state.block
+	done()
 	return cmp.Or(err, s.changes.checkNoNotice(ctx, d.Parties))
 }
 

@@ -74,12 +74,12 @@ func (x *Executor) needsUntagged(isUnused bool) bool {
 	}
 	x.agreement.rLockAll()
 	defer x.agreement.rUnlockAll()
-	state := newState(x.store.db, x.head.Number)
+	now := x.inspectLocked()
 	for address, p := range x.extensions {
 		if p.isTagged {
 			continue
 		}
-		if change, err := x.changeState(state, address, x.manager.LastIdentity()); err != nil || change == ChangeOpen || change == ChangeApproved {
+		if change, err := now.changeState(address, x.manager.LastIdentity()); err != nil || change == ChangeOpen || change == ChangeApproved {
 			return true
 		}
 	}

@@ -153,7 +153,9 @@ func (k *Keeper) withdrawVote(ctx context.Context, group common.Hash) error {
 
 // cast sends this node's votes for some of the offers, and returns the hash of the first transaction.
 func (k *Keeper) cast(ctx context.Context, approves bool, choose func(map[common.Hash]*voidOffer) ([]*voidOffer, error)) (first *common.Hash, _ error) {
-	votes, err := k.promise(approves, choose)
+	var votes []*motion
+	var err error
+	k.betweenBlocks(func() { votes, err = k.promise(approves, choose) }) // so that no step runs while the node votes to void it
 	for _, vote := range votes {
 		if present := k.manager.LastIdentity().Keys[:1]; !overlaps(present, vote.Parties) { // see registry.trusted
 			absent, expelled := vote.flagged(flagAbsent), vote.flagged(flagExpelled)
@@ -169,8 +171,6 @@ func (k *Keeper) cast(ctx context.Context, approves bool, choose func(map[common
 
 // promise stores votes before they are sent, so that a payload which arrives meanwhile does not run.
 func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) ([]*voidOffer, error)) (votes []*motion, _ error) {
-	k.running.Lock()
-	defer k.running.Unlock()
 	offers, err := k.offers()
 	if err != nil {
 		return nil, err

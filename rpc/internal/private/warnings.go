@@ -67,13 +67,13 @@ func (c *Changes) Warnings(ctx context.Context, proposal common.Address) ([]Warn
 
 func (c *Changes) warnings(ctx context.Context, p *proposal) ([]Warning, error) {
 	before, candidates := map[common.Address][]string{}, map[addressEnd]common.Address{}
-	c.lock.RLock()
-	for address, parties := range c.contracts {
-		if c.extensions[address] == nil && !c.left[address] {
+	now, release := c.inspect()
+	for address, parties := range now.contracts {
+		if now.extensions[address] == nil && !now.left[address] {
 			before[address], candidates[addressEnd(address[4:])] = parties, address
 		}
 	}
-	c.lock.RUnlock()
+	release()
 	after, changed := maps.Clone(before), p.after()
 	for _, address := range p.Contracts {
 		after[address] = changed
