@@ -30,7 +30,7 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/permissions"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/privateapi"
 	"quorumkit.invalid/rpc/internal/scrub"
 	"quorumkit.invalid/rpc/internal/server"
@@ -52,7 +52,7 @@ type options struct {
 	rangeLimit    uint64
 	maxLogs       int
 	outbox        outbox.Settings
-	privateState  private.Settings
+	privateState  ledger.Settings
 	rulesContract common.Address
 	idleFile      string
 	access        accessOptions

@@ -166,7 +166,7 @@ class FakeGoQuorum(DebugApi):
 
 
 class FakeImporter:
-    """A `bft` node that imports contracts by the rules of rpc/internal/private/import.go. Nodes share `changes`."""
+    """A `bft` node that imports contracts by the rules of rpc/internal/private/changes. Nodes share `changes`."""
 
     def __init__(self, key: str, changes: list[dict[str, Any]]) -> None:
         self.key = key

@@ -6,6 +6,9 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 func TestStartSendsAllDigestsOnlyIfTheManagerMayLackSome(t *testing.T) {
@@ -40,14 +43,14 @@ func TestStartSendsAllDigestsOnlyIfTheManagerMayLackSome(t *testing.T) {
 	manager.posted = 100
 	run("with another store of the manager", 2)
 
-	if err := n.node("A", store).ledger.close(); err != nil {
+	if err := n.node("A", store).Ledger.CloseStores(); err != nil {
 		t.Fatal(err)
 	}
 	run("after a kill", 3)
 
 	head, err := n.chain.Client().HeaderByNumber(t.Context(), nil)
 	if err == nil {
-		err = os.WriteFile(filepath.Join(store, restoredFile), []byte(head.Hash().Hex()), 0o600)
+		err = os.WriteFile(filepath.Join(store, ledger.RestoredFile), []byte(head.Hash().Hex()), 0o600)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +65,7 @@ func (n *network) awaitSent(x *Node, party string) int {
 		n.private(x, 0, nil, box) // no other party needs its digest
 		n.commit(x)
 		n.until("nothing is unsent", func() bool {
-			backlog := x.backlog()
+			backlog := x.Backlog()
 			return backlog.Unsent == 0 && backlog.IsCurrent
 		})
 	}
@@ -91,11 +94,11 @@ func TestUndoingBlocksSendsOnlyTheDigestsThatTheyChanged(t *testing.T) {
 	_, later := n.private(a, 0, nil, box, "B")
 	block := n.commit(a, b)
 	before := n.awaitSent(a, "A")
-	a.Executor.rerun(block)
+	a.Executor.Rerun(block)
 	n.until("the block is undone", func() bool {
-		return a.backlog().Rewinds > 0
+		return a.Backlog().Rewinds > 0
 	})
-	if got := n.awaitSent(a, "A") - before; got != 1 || !a.isPrivate(later) {
+	if got := n.awaitSent(a, "A") - before; got != 1 || !a.IsPrivate(later) {
 		t.Errorf("%d digests were sent again", got)
 	}
 }
@@ -116,9 +119,9 @@ func TestContractsComeInPages(t *testing.T) {
 	n.private(a, 0, nil, box, "B")
 	n.private(a, 0, nil, box, "B")
 	n.commit(a)
-	all, _ := a.Contracts(t.Context(), Page{})
-	first, _ := a.Contracts(t.Context(), Page{Limit: 2})
-	rest, err := a.Contracts(t.Context(), Page{After: &first[1].Address, Limit: 2})
+	all, _ := a.Contracts(t.Context(), changes.Page{})
+	first, _ := a.Contracts(t.Context(), changes.Page{Limit: 2})
+	rest, err := a.Contracts(t.Context(), changes.Page{After: &first[1].Address, Limit: 2})
 	if err != nil || len(all) != 3 || len(first) != 2 || len(rest) != 1 || rest[0].Address != all[2].Address {
 		t.Error(all, first, rest, err)
 	}

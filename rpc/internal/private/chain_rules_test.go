@@ -3,6 +3,8 @@ package private
 import (
 	"strings"
 	"testing"
+
+	"quorumkit.invalid/rpc/internal/private/evm"
 )
 
 func TestOnlyUnknownRulesOfTheChainAreRefused(t *testing.T) {
@@ -14,7 +16,7 @@ func TestOnlyUnknownRulesOfTheChainAreRefused(t *testing.T) {
 		`{"chainId":7,"enableLater":true}`: "the rule enableLater",
 		`null`:                             "does not tell",
 	} {
-		_, err := parseChainRules([]byte(rules))
+		_, err := evm.ParseChainRules([]byte(rules))
 		if (err == nil) != (refusal == "") || err != nil && !strings.Contains(err.Error(), refusal) {
 			t.Errorf("%s: got %v, want %q", rules, err, refusal)
 		}

@@ -11,19 +11,23 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-func adding(party string, contracts ...common.Address) ChangeRequest {
-	return ChangeRequest{Contracts: contracts, Add: []string{party}}
+func adding(party string, contracts ...common.Address) wire.ChangeRequest {
+	return wire.ChangeRequest{Contracts: contracts, Add: []string{party}}
 }
 
-func removing(party string, contracts ...common.Address) ChangeRequest {
-	return ChangeRequest{Contracts: contracts, Remove: []string{party}}
+func removing(party string, contracts ...common.Address) wire.ChangeRequest {
+	return wire.ChangeRequest{Contracts: contracts, Remove: []string{party}}
 }
 
-func replacing(party, successor string, contracts ...common.Address) ChangeRequest {
-	return ChangeRequest{Contracts: contracts, Replace: map[string]string{party: successor}}
+func replacing(party, successor string, contracts ...common.Address) wire.ChangeRequest {
+	return wire.ChangeRequest{Contracts: contracts, Replace: map[string]string{party: successor}}
 }
 
 func hasLeft(m *fakeManager) { m.hasLeft = true }
@@ -36,7 +40,7 @@ func (n *network) nodes(parties ...string) map[string]*Node {
 	return nodes
 }
 
-func (n *network) propose(x *Node, request ChangeRequest) (common.Address, *Plan) {
+func (n *network) propose(x *Node, request wire.ChangeRequest) (common.Address, *changes.Plan) {
 	n.Helper()
 	plan, err := x.PlanChange(n.Context(), request)
 	if err != nil {
@@ -46,7 +50,7 @@ func (n *network) propose(x *Node, request ChangeRequest) (common.Address, *Plan
 	return address, plan
 }
 
-func (n *network) changeAt(x *Node, address common.Address) PartyChange {
+func (n *network) changeAt(x *Node, address common.Address) changes.PartyChange {
 	n.Helper()
 	all, err := x.PartyChanges()
 	if err != nil {
@@ -57,29 +61,29 @@ func (n *network) changeAt(x *Node, address common.Address) PartyChange {
 			return change
 		}
 	}
-	return PartyChange{}
+	return changes.PartyChange{}
 }
 
 // change has a party propose a change and all other voters approve it, and waits until it is done on all of them.
-func (n *network) change(nodes map[string]*Node, proposer string, request ChangeRequest) {
+func (n *network) change(nodes map[string]*Node, proposer string, request wire.ChangeRequest) {
 	n.Helper()
 	all := slices.Collect(maps.Values(nodes))
 	address, plan := n.propose(nodes[proposer], request)
 	n.commit(all...)
-	for _, voter := range without(plan.Voters, proposer) {
-		n.vote(nodes[voter], 0, address, ExtensionVote(true))
+	for _, voter := range wire.Without(plan.Voters, proposer) {
+		n.vote(nodes[voter], 0, address, statedb.ExtensionVote(true))
 	}
 	n.commit(all...)
 	for _, voter := range plan.Voters {
 		x := nodes[voter]
-		n.until("the change is done on "+voter, func() bool { return n.changeAt(x, address).State == ChangeDone && n.isComplete(x) })
+		n.until("the change is done on "+voter, func() bool { return n.changeAt(x, address).State == ledger.ChangeDone && n.isComplete(x) })
 	}
 }
 
 func (n *network) wantContract(x *Node, address common.Address, state string, parties ...string) {
 	n.Helper()
-	contracts, err := x.Contracts(n.Context(), Page{})
-	i := slices.IndexFunc(contracts, func(c ContractInfo) bool { return c.Address == address })
+	contracts, err := x.Contracts(n.Context(), changes.Page{})
+	i := slices.IndexFunc(contracts, func(c changes.ContractInfo) bool { return c.Address == address })
 	if err != nil || i < 0 || contracts[i].State != state || !slices.Equal(contracts[i].Parties, parties) {
 		n.Errorf("got %+v and %v, want %v to be %s with %v", contracts, err, address, state, parties)
 	}
@@ -96,29 +100,29 @@ func TestMemberMustApproveItsRemoval(t *testing.T) {
 	n.set(a, 0, first, 1, 11, abc...)
 	address, _ := n.propose(a, removing("C", first, second))
 	n.commit(a, b, c)
-	n.vote(b, 1, address, ExtensionVote(true))
+	n.vote(b, 1, address, statedb.ExtensionVote(true))
 	n.commit(a, b, c)
-	if change := n.changeAt(a, address); change.State != ChangeOpen || !slices.Equal(change.Missing, []string{"C"}) {
+	if change := n.changeAt(a, address); change.State != ledger.ChangeOpen || !slices.Equal(change.Missing, []string{"C"}) {
 		t.Fatalf("%+v", change)
 	}
 	if plan, err := b.PlanChange(t.Context(), removing("C", second, first)); err != nil || plan.Open == nil || *plan.Open != address {
 		t.Errorf("the open proposal is not found: %+v %v", plan, err)
 	}
-	n.vote(c, 2, address, ExtensionVote(true))
+	n.vote(c, 2, address, statedb.ExtensionVote(true))
 	n.commit(a, b, c)
 	n.set(a, 0, first, 1, 12, "B")
 	n.set(b, 1, second, 1, 22, "A")
 	block := n.commit(a, b, c)
 	n.wantValue(first, 1, 12, a, b)
 	n.wantValue(second, 1, 22, a, b)
-	n.wantContract(a, first, ContractActive, "A", "B")
+	n.wantContract(a, first, changes.ContractActive, "A", "B")
 
-	n.wantContract(c, first, ContractLeft, "A", "B")
-	result, err := c.Call(t.Context(), &Transaction{To: &first, Data: word(1), Gas: 1e6}, block)
+	n.wantContract(c, first, changes.ContractLeft, "A", "B")
+	result, err := c.Call(t.Context(), &wire.Transaction{To: &first, Data: word(1), Gas: 1e6}, block)
 	if err != nil || !bytes.Equal(result.Return, word(11)) {
 		t.Errorf("C does not keep its state: %+v %v", result, err)
 	}
-	_, err = c.deliverNow(t.Context(), &Transaction{To: &first}, "", ab)
+	_, err = c.deliverNow(t.Context(), &wire.Transaction{To: &first}, "", ab)
 	n.wantError(err, "no longer a party")
 
 	// C comes back, and loses the slots that were cleared meanwhile.
@@ -127,7 +131,7 @@ func TestMemberMustApproveItsRemoval(t *testing.T) {
 	n.change(nodes, "B", adding("C", first, second))
 	n.wantValue(first, 1, 0, c)
 	n.wantValue(first, 2, 5, c)
-	n.wantContract(c, first, ContractActive, abc...)
+	n.wantContract(c, first, changes.ContractActive, abc...)
 	n.agree(first, a, b, c)
 	n.agree(second, a, b, c)
 }
@@ -138,16 +142,16 @@ func TestMemberCannotBeDeclaredAbsent(t *testing.T) {
 	a, b := n.running("A"), n.running("B")
 	_, contract := n.private(a, 0, nil, box, abc...)
 	n.commit(a, b)
-	p := &proposal{Contracts: []common.Address{contract}, Before: abc, Leave: []departure{{Party: "C", Absent: true}}}
-	_, address := n.force(a, 0, Transaction{Data: p.encode(), Parties: abc})
+	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: abc, Leave: []wire.Departure{{Party: "C", Absent: true}}}
+	_, address := n.force(a, 0, wire.Transaction{Data: p.Encode(), Parties: abc})
 	n.commit(a, b)
-	_, err := b.deliverNow(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
+	_, err := b.deliverNow(t.Context(), &wire.Transaction{To: &address, Data: statedb.ExtensionVote(true)}, "", nil)
 	n.wantError(err, "removes C without its approval")
 }
 
 func TestSignedProposalIsCheckedLikeAnyOther(t *testing.T) {
 	t.Parallel()
-	n, a, _, _, contract := contractOfAAndB(t, version2)
+	n, a, _, _, contract := contractOfAAndB(t, wire.Version2)
 	n.edit("B", hasLeft, a)
 	plan, err := a.PlanChange(t.Context(), removing("B", contract))
 	if err != nil {
@@ -155,15 +159,15 @@ func TestSignedProposalIsCheckedLikeAnyOther(t *testing.T) {
 	}
 	n.edit("B", func(m *fakeManager) { m.hasLeft = false }, a)
 	raw, _ := n.signFor(ab, n.founded(ab).FirstNonce, nil, plan.Data)
-	_, err = a.deliverNow(t.Context(), &Transaction{From: n.account(0), Signed: raw}, "", ab)
+	_, err = a.deliverNow(t.Context(), &wire.Transaction{From: n.account(0), Signed: raw}, "", ab)
 	n.wantError(err, "without its approval")
 	stored := types.MustSignNewTx(n.keys[0], types.HomesteadSigner{}, &types.LegacyTx{Data: make([]byte, 64), Gas: 1e6})
-	n.wantError(a.DeliverStored(t.Context(), stored, &Transaction{Data: plan.Data}, "", ab), "without its approval")
+	n.wantError(a.DeliverStored(t.Context(), stored, &wire.Transaction{Data: plan.Data}, "", ab), "without its approval")
 
 	unknown := n.account(1)
-	_, err = a.deliverNow(t.Context(), &Transaction{From: n.account(0), To: &unknown, Data: ExtensionVote(true), Message: true}, "", ab)
+	_, err = a.deliverNow(t.Context(), &wire.Transaction{From: n.account(0), To: &unknown, Data: statedb.ExtensionVote(true), Message: true}, "", ab)
 	n.wantError(err, "no party change")
-	if !a.DecidesOnParties(&Transaction{Data: plan.Data}) || a.DecidesOnParties(&Transaction{To: &contract, Data: ExtensionVote(true)}) {
+	if !a.DecidesOnParties(&wire.Transaction{Data: plan.Data}) || a.DecidesOnParties(&wire.Transaction{To: &contract, Data: statedb.ExtensionVote(true)}) {
 		t.Error("only proposals, and transactions to them, decide on parties")
 	}
 }
@@ -174,14 +178,14 @@ func TestPartiesObjectToBeingRemovedAsAbsent(t *testing.T) {
 	nodes := n.nodes("B", "C")
 	a, b, c := n.running("A"), nodes["B"], nodes["C"]
 	_, contract := n.private(a, 0, nil, box, abc...)
-	p := &proposal{Contracts: []common.Address{contract}, Before: abc, Leave: []departure{{"B", "", true}, {"C", "", true}}}
-	_, address := n.force(a, 0, Transaction{Data: p.encode(), Parties: abc})
+	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: abc, Leave: []wire.Departure{{Party: "B", Successor: "", Absent: true}, {Party: "C", Successor: "", Absent: true}}}
+	_, address := n.force(a, 0, wire.Transaction{Data: p.Encode(), Parties: abc})
 	n.commit(a, b, c)
-	n.wantContract(b, contract, ContractLeft, "A")
-	objection := n.vote(b, 1, address, ExtensionVote(false))
+	n.wantContract(b, contract, changes.ContractLeft, "A")
+	objection := n.vote(b, 1, address, statedb.ExtensionVote(false))
 	n.commit(a, b, c)
 	n.wantReceipt(objection, "", a, b, c)
-	n.wantContract(a, contract, ContractActive, "A")
+	n.wantContract(a, contract, changes.ContractActive, "A")
 	n.edit("A", hasLeft, b, c)
 	n.change(nodes, "B", removing("A", contract))
 	n.set(c, 2, contract, 1, 11, "B")
@@ -198,12 +202,12 @@ func TestDepartedPartiesAreRemovedAndReplaced(t *testing.T) {
 	n.commit(a)
 	n.set(a, 0, contract, 1, 11, abc...)
 	// An extension of version 1 that can never end must not be in the way.
-	n.force(a, 0, Transaction{Data: ExtensionRequest(contract, "D", n.account(3)), Parties: []string{"A", "B", "C", "D"}, Version: version1})
+	n.force(a, 0, wire.Transaction{Data: wire.ExtensionRequest(contract, "D", n.account(3)), Parties: []string{"A", "B", "C", "D"}, Version: wire.Version1})
 	n.commit(a)
 	n.edit("B", hasLeft)
 	n.edit("C", hasLeft, a, d)
-	n.wantContract(a, contract, ContractBlocked, abc...)
-	_, err := a.deliverNow(t.Context(), &Transaction{To: &contract}, "", abc)
+	n.wantContract(a, contract, changes.ContractBlocked, abc...)
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{To: &contract}, "", abc)
 	n.wantError(err, "remove or replace")
 	_, err = a.PlanChange(t.Context(), removing("B", contract))
 	n.wantError(err, "C cannot approve")
@@ -215,7 +219,7 @@ func TestDepartedPartiesAreRemovedAndReplaced(t *testing.T) {
 	n.commit(a, d)
 	n.wantValue(contract, 1, 11, a, d)
 	n.wantValue(contract, 2, 22, a, d)
-	n.wantContract(d, contract, ContractActive, "A", "D")
+	n.wantContract(d, contract, changes.ContractActive, "A", "D")
 
 	// B becomes a member again, fetches its payloads, and learns that it was removed.
 	n.edit("B", func(m *fakeManager) { m.hasLeft = false })
@@ -223,7 +227,7 @@ func TestDepartedPartiesAreRemovedAndReplaced(t *testing.T) {
 	n.deliver("D", "B")
 	b := n.running("B")
 	n.commit(b)
-	n.wantContract(b, contract, ContractLeft, "A", "D")
+	n.wantContract(b, contract, changes.ContractLeft, "A", "D")
 	n.wantValue(contract, 2, 0, b)
 
 	// A loses all that it had, and gets only what D has.
@@ -243,7 +247,7 @@ func TestLastPartyRemovesDepartedPartyAlone(t *testing.T) {
 	n.edit("B", hasLeft)
 	n.propose(a, removing("B", contract))
 	n.commit(a)
-	n.wantContract(a, contract, ContractActive, "A")
+	n.wantContract(a, contract, changes.ContractActive, "A")
 	_, err := a.PlanChange(t.Context(), removing("A", contract))
 	n.wantError(err, "at least one party has to remain")
 }
@@ -257,7 +261,7 @@ func TestOnlyPartyHandsContractToSuccessor(t *testing.T) {
 	n.set(nodes["A"], 0, contract, 1, 11)
 	n.change(nodes, "A", replacing("A", "B", contract))
 	n.wantValue(contract, 1, 11, nodes["B"])
-	n.wantContract(nodes["A"], contract, ContractLeft, "B")
+	n.wantContract(nodes["A"], contract, changes.ContractLeft, "B")
 }
 
 func TestMandatoryPartyCanOnlyBeReplaced(t *testing.T) {
@@ -265,18 +269,18 @@ func TestMandatoryPartyCanOnlyBeReplaced(t *testing.T) {
 	n := newNetwork(t, "A", "B", "C")
 	nodes := n.nodes("A", "B", "C")
 	a, b, c := nodes["A"], nodes["B"], nodes["C"]
-	_, err := a.deliverNow(t.Context(), &Transaction{Data: box, Mandatory: []string{"C"}}, "", ab)
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{Data: box, Mandatory: []string{"C"}}, "", ab)
 	n.wantError(err, "must be parties")
-	_, contract := n.force(a, 0, Transaction{Data: factory, Parties: ab, Mandatory: []string{"B"}})
-	n.force(a, 0, Transaction{To: &contract, Parties: ab})
+	_, contract := n.force(a, 0, wire.Transaction{Data: factory, Parties: ab, Mandatory: []string{"B"}})
+	n.force(a, 0, wire.Transaction{To: &contract, Parties: ab})
 	n.commit(a, b)
 	child := childOf(contract)
 	_, err = a.PlanChange(t.Context(), removing("B", child))
 	n.wantError(err, "B is a mandatory party")
-	p := &proposal{Contracts: []common.Address{child}, Before: ab, Leave: []departure{{Party: "B", Absent: true}}}
-	_, address := n.force(a, 0, Transaction{Data: p.encode(), Parties: ab})
+	p := &wire.Proposal{Contracts: []common.Address{child}, Before: ab, Leave: []wire.Departure{{Party: "B", Absent: true}}}
+	_, address := n.force(a, 0, wire.Transaction{Data: p.Encode(), Parties: ab})
 	n.commit(a, b)
-	if state := n.changeAt(a, address).State; state != ChangeVoid {
+	if state := n.changeAt(a, address).State; state != ledger.ChangeVoid {
 		t.Errorf("the removal is %s", state)
 	}
 	n.change(nodes, "A", replacing("B", "C", contract, child))
@@ -296,13 +300,13 @@ func TestOvertakenChangeIsVoidForAllVoters(t *testing.T) {
 	winner, _ := n.propose(a, adding("B", first))
 	loser, _ := n.propose(a, adding("C", first, second))
 	n.commit(a, b, c)
-	n.vote(b, 1, winner, ExtensionVote(true))
-	n.vote(c, 1, loser, ExtensionVote(true))
+	n.vote(b, 1, winner, statedb.ExtensionVote(true))
+	n.vote(c, 1, loser, statedb.ExtensionVote(true))
 	n.commit(a, b, c)
 	n.until("B has the contract", n.has(b, first))
-	n.until("C knows the outcome", func() bool { return n.changeAt(c, loser).State == ChangeVoid })
-	n.wantContract(a, second, ContractActive, "A")
-	if c.isPrivate(first) || c.isPrivate(second) {
+	n.until("C knows the outcome", func() bool { return n.changeAt(c, loser).State == ledger.ChangeVoid })
+	n.wantContract(a, second, changes.ContractActive, "A")
+	if c.IsPrivate(first) || c.IsPrivate(second) {
 		t.Error("C has got a contract")
 	}
 }
@@ -331,10 +335,10 @@ func TestChangeWarnsOfLinkedContractsAndKeepsThePast(t *testing.T) {
 		}
 	}
 	n.change(nodes, "A", adding("B", proxy))
-	if b.isPrivate(implementation) {
+	if b.IsPrivate(implementation) {
 		t.Error("B has got more than was asked")
 	}
-	result, err := a.Call(t.Context(), &Transaction{To: &proxy, Data: word(1), Gas: 1e6}, past)
+	result, err := a.Call(t.Context(), &wire.Transaction{To: &proxy, Data: word(1), Gas: 1e6}, past)
 	if err != nil || !bytes.Equal(result.Return, word(11)) {
 		t.Errorf("%+v %v", result, err)
 	}
@@ -342,34 +346,34 @@ func TestChangeWarnsOfLinkedContractsAndKeepsThePast(t *testing.T) {
 
 func TestHandoverEndsWhenSilentWitnessLeaves(t *testing.T) {
 	t.Parallel()
-	n, a, b, c, contract := contractOfAAndB(t, version3)
+	n, a, b, c, contract := contractOfAAndB(t, wire.Version3)
 	address, _ := n.propose(a, adding("C", contract))
 	n.commit(a, b, c)
-	n.vote(b, 1, address, ExtensionVote(true))
-	n.vote(c, 2, address, ExtensionVote(true))
+	n.vote(b, 1, address, statedb.ExtensionVote(true))
+	n.vote(c, 2, address, statedb.ExtensionVote(true))
 	n.edit("B", func(m *fakeManager) { m.withheld = []string{"A", "C"} })
 	n.commit(a, b, c)
 	n.until("A has sent the state", func() bool {
-		found, err := c.Manager.Payloads(t.Context(), [][]byte{tm.NameOf("A", (&handover{address: address}).label(0))})
+		found, err := c.Manager.Payloads(t.Context(), [][]byte{tm.NameOf("A", (&statedb.Handover{Address: address}).Label(0))})
 		return err == nil && found[0] != nil
 	})
 	n.commit(c)
 	n.commit(c) // C has read the arrivals
-	if state := n.changeAt(c, address).State; state != ChangeApproved {
+	if state := n.changeAt(c, address).State; state != ledger.ChangeApproved {
 		t.Fatalf("the change is %s without the statement of B", state)
 	}
 	n.edit("B", hasLeft)
-	n.until("C has the contract", func() bool { return c.isPrivate(contract) })
+	n.until("C has the contract", func() bool { return c.IsPrivate(contract) })
 }
 
 func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
 	t.Parallel()
-	n, a, b, c, contract := contractOfAAndB(t, version1)
+	n, a, b, c, contract := contractOfAAndB(t, wire.Version1)
 	n.set(a, 0, contract, 1, 11, "B")
 	extension := n.ask(a, 0, contract, "C", 2)
 	n.commit(a, b, c)
-	n.vote(b, 1, extension, ExtensionVote(true))
-	n.vote(c, 2, extension, ExtensionVote(true))
+	n.vote(b, 1, extension, statedb.ExtensionVote(true))
+	n.vote(c, 2, extension, statedb.ExtensionVote(true))
 	n.edit("A", func(m *fakeManager) { m.withheld, m.hasLeft = []string{"C"}, true }, b, c)
 	n.commit(b, c)
 	// The block of the handover may run once more, and the contract is gone meanwhile.
@@ -381,14 +385,14 @@ func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
 
 func TestCallAtOldPrivateURLNamesTheNewOne(t *testing.T) {
 	t.Parallel()
-	n, a, b, c, contract := contractOfAAndB(t, version3)
+	n, a, b, c, contract := contractOfAAndB(t, wire.Version3)
 	nodes := map[string]*Node{"A": a, "B": b, "C": c}
 	call := func() error {
-		_, err := a.deliverNow(t.Context(), &Transaction{To: &contract, GroupChain: true}, "", []string{"B"})
+		_, err := a.deliverNow(t.Context(), &wire.Transaction{To: &contract, GroupChain: true}, "", []string{"B"})
 		return err
 	}
 	n.change(nodes, "A", adding("C", contract))
 	n.wantError(call(), "is private to A, B and C: their group has the URL "+n.founded(ab).Path()+", or use this node's private URL /private/B,C")
-	n.change(nodes, "A", ChangeRequest{Contracts: []common.Address{contract}, Remove: []string{"B", "C"}})
+	n.change(nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: []string{"B", "C"}})
 	n.wantError(call(), "is private to A: ", "use this node's private URL /private/A")
 }

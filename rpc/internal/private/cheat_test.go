@@ -17,6 +17,10 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -66,9 +70,9 @@ func (c cheat) draw(v reflect.Value) {
 	case *common.Address:
 		*target = c.anyAddress()
 	case *common.Hash:
-		*target = oneOf(c.consortium, append(c.hashes, common.Hash{}, partiesHash(c.anyParties())))
-	case *position:
-		*target = positionOf(c.Uint64N(head+1), oneOf(c.consortium, []int{0, 1, firstChangeStep, lastStep}))
+		*target = oneOf(c.consortium, append(c.hashes, common.Hash{}, wire.PartiesHash(c.anyParties())))
+	case *wire.Position:
+		*target = wire.PositionOf(c.Uint64N(head+1), oneOf(c.consortium, []int{0, 1, wire.FirstChangeStep, wire.LastStep}))
 	case *[]string:
 		*target = c.malformed(c.anyParties())
 	case *string:
@@ -119,14 +123,14 @@ func (c cheat) anyAddress() common.Address {
 
 // anyBytes returns a name that is in use, or soon will be, in one of the lengths that names have.
 func (c cheat) anyBytes() []byte {
-	name := oneOf(c.consortium, [][]byte{announcedName(c.nextStored.Hash()), oneOf(c.consortium, c.names), c.random(4)})
-	length := oneOf(c.consortium, []int{attachmentNameBytes, attachmentNameBytes, attachmentNameBytes, tm.HashBytes, 3, 0})
+	name := oneOf(c.consortium, [][]byte{ledger.AnnouncedName(c.nextStored.Hash()), oneOf(c.consortium, c.names), c.random(4)})
+	length := oneOf(c.consortium, []int{statedb.AttachmentNameBytes, statedb.AttachmentNameBytes, statedb.AttachmentNameBytes, tm.HashBytes, 3, 0})
 	return common.RightPadBytes(slices.Clone(name), length)[:length]
 }
 
 func (c cheat) random(length int) []byte {
 	text := make([]byte, length)
-	rand.NewChaCha8(common.BytesToHash(number(c.Uint64()))).Read(text)
+	rand.NewChaCha8(common.BytesToHash(wire.Number(c.Uint64()))).Read(text)
 	return text
 }
 
@@ -135,7 +139,7 @@ func (c cheat) anyParties() []string {
 	if c.IntN(3) > 0 {
 		return oneOf(c.consortium, c.groups)
 	}
-	return union(c.someOf(append(slices.Clone(honestParties), madeUp)), []string{c.party})
+	return wire.Union(c.someOf(append(slices.Clone(honestParties), madeUp)), []string{c.party})
 }
 
 func (c cheat) someOf(parties []string) []string {
@@ -181,102 +185,102 @@ func (c cheat) store(content any) []byte {
 }
 
 func (c cheat) attachment(parties []string, content []byte) []byte {
-	part := attachmentPart{Version: version4, Parties: parties, Content: content}
+	part := statedb.AttachmentPart{Version: wire.Version4, Parties: parties, Content: content}
 	c.vary(&part)
-	return c.store(part)[:attachmentNameBytes]
+	return c.store(part)[:statedb.AttachmentNameBytes]
 }
 
 // anyProposal returns a change of a contract's parties, or the offer of a contract that the cheat claims to have.
-func (c cheat) anyProposal() *proposal {
+func (c cheat) anyProposal() *wire.Proposal {
 	contract, parties := c.ownContract()
-	p := &proposal{Contracts: []common.Address{contract}, Before: parties, Proposer: c.party, isTagged: c.IntN(8) > 0}
+	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: parties, Proposer: c.party, IsTagged: c.IntN(8) > 0}
 	if c.IntN(4) == 0 {
 		p.Contracts[0], p.Before = c.anyAddress(), []string{c.party}
 	}
 	areAbsent := c.IntN(3) > 0
-	for _, party := range without(p.Before, c.party) {
+	for _, party := range wire.Without(p.Before, c.party) {
 		if areAbsent || c.IntN(3) == 0 {
-			p.Leave = append(p.Leave, departure{Party: party, Absent: areAbsent})
+			p.Leave = append(p.Leave, wire.Departure{Party: party, Absent: areAbsent})
 		}
 	}
 	if len(p.Leave) == 0 {
-		p.Add = c.someOf(without(honestParties, p.Before...))
+		p.Add = c.someOf(wire.Without(honestParties, p.Before...))
 	}
 	if c.IntN(3) == 0 {
-		p.Group = partiesHash(p.Before)
+		p.Group = wire.PartiesHash(p.Before)
 	}
 	c.vary(p)
 	return p
 }
 
 // anyMotion returns a decision of any kind, with the parties and attachments that such a decision has.
-func (c cheat) anyMotion() *motion {
+func (c cheat) anyMotion() *wire.Motion {
 	x, parties := c.node(), c.anyParties()
-	d := decision{Kind: uint8(1 + c.IntN(lastKind)), Block: x.Block(), Change: oneOf(c.consortium, c.hashes)}
+	d := wire.Decision{Kind: uint8(1 + c.IntN(wire.LastKind)), Block: x.Block(), Change: oneOf(c.consortium, c.hashes)}
 	if c.IntN(2) == 0 {
-		d.Kind = applyVote // it has the most fields
+		d.Kind = wire.ApplyVote // it has the most fields
 	}
 	switch d.Kind {
-	case openNew, openAgain:
-		d.Number = uint64(x.ledger.registry.standing(partiesHash(parties)).secrets)
-		return x.newMotion(d, parties, nil)
-	case applyVote:
+	case wire.OpenNew, wire.OpenAgain:
+		d.Number = uint64(x.Ledger.Registry.Standing(wire.PartiesHash(parties)).Secrets)
+		return x.NewMotion(d, parties, nil)
+	case wire.ApplyVote:
 		p := c.anyProposal()
-		d.Proposal, d.Attachment = c.anyAddress(), c.attachment(p.parties(), p.encode())
-		p.codeHash = crypto.Keccak256Hash(p.encode())
-		d.Change = p.id(d.Proposal)
+		d.Proposal, d.Attachment = c.anyAddress(), c.attachment(p.Parties(), p.Encode())
+		p.CodeHash = crypto.Keccak256Hash(p.Encode())
+		d.Change = p.ID(d.Proposal)
 		c.hashes = append(c.hashes, d.Change)
-		m := x.newMotion(d, p.parties(), p.absent())
-		m.setFlag(flagBefore, p.Before)
-		m.setFlag(flagAfter, p.after())
+		m := x.NewMotion(d, p.Parties(), p.Absent())
+		m.SetFlag(wire.FlagBefore, p.Before)
+		m.SetFlag(wire.FlagAfter, p.After())
 		return m
-	case checkpoint, handedOver:
+	case wire.Checkpoint, wire.HandedOver:
 		return c.snapshotMotion(d, parties)
-	case voidVote:
-		d.Number, d.Span, d.Change = x.Block()<<8, span{positionOf(c.Uint64N(x.Block()), 0), positionOf(x.Block(), 0)}, common.Hash{}
+	case wire.VoidVote:
+		d.Number, d.Span, d.Change = x.Block()<<8, wire.Span{First: wire.PositionOf(c.Uint64N(x.Block()), 0), Last: wire.PositionOf(x.Block(), 0)}, common.Hash{}
 	}
-	return x.newMotion(d, parties, c.someOf(without(parties, c.party)))
+	return x.NewMotion(d, parties, c.someOf(wire.Without(parties, c.party)))
 }
 
 // snapshotMotion returns a motion with an invented state, if possible for a change that waits for its state.
-func (c cheat) snapshotMotion(d decision, parties []string) *motion {
-	x, h := c.node(), &handover{proposal: c.anyProposal()}
+func (c cheat) snapshotMotion(d wire.Decision, parties []string) *wire.Motion {
+	x, h := c.node(), &statedb.Handover{Proposal: c.anyProposal()}
 	known, _ := x.PartyChanges()
 	for _, change := range known {
-		if p := x.proposalAt(&change.Address); change.State == ChangeApproved && p != nil {
-			h.proposal, d.Change, parties = p, p.id(change.Address), union(p.after(), (&handover{proposal: p}).witnesses())
+		if p := x.ProposalAt(&change.Address); change.State == ledger.ChangeApproved && p != nil {
+			h.Proposal, d.Change, parties = p, p.ID(change.Address), wire.Union(p.After(), (&statedb.Handover{Proposal: p}).Witnesses())
 		}
 	}
-	state, parts := newState(nil, 0), []statePart{}
+	state, parts := statedb.NewState(nil, 0), []statedb.StatePart{}
 	for _, contract := range h.Contracts {
-		parts = append(parts, statePart{Contract: contract, Nonce: 1, Code: []byte{0}})
-		state.addPart(&parts[len(parts)-1], partiesHash(h.after()))
+		parts = append(parts, statedb.StatePart{Contract: contract, Nonce: 1, Code: []byte{0}})
+		state.AddPart(&parts[len(parts)-1], wire.PartiesHash(h.After()))
 	}
 	encoded := func(content any) []byte {
 		c.vary(content)
 		text, _ := rlp.EncodeToBytes(content)
 		return c.attachment(parties, text)
 	}
-	s := &snapshot{State: (&takeover{handover: *h}).digestOf(state), Parts: [][]byte{encoded(&parts)}}
-	d.Attachment, d.Digest = encoded(s), s.digest()
-	return x.newMotion(d, parties, nil)
+	s := &statedb.Snapshot{State: (&statedb.Takeover{Handover: *h}).DigestOf(state), Parts: [][]byte{encoded(&parts)}}
+	d.Attachment, d.Digest = encoded(s), s.Digest()
+	return x.NewMotion(d, parties, nil)
 }
 
 // sendRecord has a decision signed by all who are willing, and publishes it or keeps it for later.
 func (c cheat) sendRecord() {
 	m := c.anyMotion()
-	c.node().nameBlock(c.Context(), m) // a wrong block has no anchor
+	c.node().NameBlock(c.Context(), m) // a wrong block has no anchor
 	c.vary(m)
-	signers := without(m.Parties, honestParties...)
-	for _, voter := range without(m.Parties, signers...) {
-		request := consentMessage{ID: strconv.Itoa(c.Int()), Content: m.Decision.encode(), Parties: m.Parties}
+	signers := wire.Without(m.Parties, honestParties...)
+	for _, voter := range wire.Without(m.Parties, signers...) {
+		request := changes.ConsentMessage{ID: strconv.Itoa(c.Int()), Content: m.Decision.Encode(), Parties: m.Parties}
 		patience, cancel := context.WithTimeout(c.Context(), time.Second) // a node that lacks the block does not answer
-		if signatures, _ := c.node().ask(patience, voter, request); signatures != nil {
+		if signatures, _ := c.node().Ask(patience, voter, request); signatures != nil {
 			signers = append(signers, voter)
 		}
 		cancel()
 	}
-	data, _ := json.Marshal(tm.Record{Content: m.Decision.encode(), Parties: m.Parties, Signers: union(signers), Secret: c.random(8)})
+	data, _ := json.Marshal(tm.Record{Content: m.Decision.Encode(), Parties: m.Parties, Signers: wire.Union(signers), Secret: c.random(8)})
 	if c.records = append(c.records, data); c.IntN(5) > 0 {
 		c.publishRecord(c.Context(), data, common.Address{})
 	}
@@ -290,21 +294,21 @@ func (c cheat) publishKeptRecord() {
 
 // repeatTransaction sends the data of a marker or a record again, also from a chain that was lost.
 func (c cheat) repeatTransaction() {
-	c.public(c.IntN(2), &MarkerAddress, oneOf(c.consortium, c.published).Data())
+	c.public(c.IntN(2), &wire.MarkerAddress, oneOf(c.consortium, c.published).Data())
 }
 
 // sendPayload sends a write, a proposal or a vote, with a tagged marker, an untagged one, or an announcement.
 func (c cheat) sendPayload() {
 	contract, parties := c.ownContract()
 	from, nonce := c.account(1), c.nonces[c.account(1)]
-	t := &Transaction{Version: version4, From: from, Nonce: nonce, Gas: 1e6, Parties: parties, Seen: c.node().Block()}
+	t := &wire.Transaction{Version: wire.Version4, From: from, Nonce: nonce, Gas: 1e6, Parties: parties, Seen: c.node().Block()}
 	switch known, _ := c.node().PartyChanges(); c.IntN(5) {
 	case 0:
 		p := c.anyProposal()
-		t.Data, t.Parties = p.encode(), p.audience()
+		t.Data, t.Parties = p.Encode(), p.Audience()
 	case 1:
 		if len(known) > 0 {
-			t.To, t.Data = &oneOf(c.consortium, []*PartyChange{&known[0], &known[len(known)-1]}).Address, ExtensionVote(c.IntN(3) > 0)
+			t.To, t.Data = &oneOf(c.consortium, []*changes.PartyChange{&known[0], &known[len(known)-1]}).Address, statedb.ExtensionVote(c.IntN(3) > 0)
 			t.Parties, _ = c.node().Contract(*t.To)
 		}
 	case 2:
@@ -312,41 +316,41 @@ func (c cheat) sendPayload() {
 	default:
 		t.Data = summing(oneOf(c.consortium, c.contracts), contract, c.Uint64N(100))
 	}
-	g := c.node().ledger.registry.standing(partiesHash(t.Parties))
-	if !g.wasOpened() || c.IntN(3) == 0 {
-		t.Version, t.Parties = 1+c.IntN(version3), oneOf(c.consortium, [][]string{t.Parties, c.anyParties(), c.malformed(t.Parties)})
+	g := c.node().Ledger.Registry.Standing(wire.PartiesHash(t.Parties))
+	if !g.WasOpened() || c.IntN(3) == 0 {
+		t.Version, t.Parties = 1+c.IntN(wire.Version3), oneOf(c.consortium, [][]string{t.Parties, c.anyParties(), c.malformed(t.Parties)})
 	}
-	var payload payloadV4
-	text, _ := t.encode()
+	var payload wire.PayloadV4
+	text, _ := t.Encode()
 	json.Unmarshal(text, &payload)
 	c.vary(&payload)
 	data := c.store(payload)
 	switch {
-	case t.Version < version4:
+	case t.Version < wire.Version4:
 	case c.IntN(6) == 0:
 		stored := c.sign(1, &contract, c.random(tm.HashBytes))
-		data = slices.Concat(announcedName(stored.Hash()), data)
-		c.publishRecord(c.Context(), g.key.tagged(data, announcementInput(data)), from)
+		data = slices.Concat(ledger.AnnouncedName(stored.Hash()), data)
+		c.publishRecord(c.Context(), g.Key.Tagged(data, wire.AnnouncementInput(data)), from)
 		c.publish(stored)
 		return
 	default:
-		data = g.key.tagged(data, markerInput(data, from, nonce))
+		data = g.Key.Tagged(data, wire.MarkerInput(data, from, nonce))
 	}
-	c.public(1, &MarkerAddress, data)
+	c.public(1, &wire.MarkerAddress, data)
 }
 
 // withholdWrite sends a correct transaction whose payload only the cheat has, and then one that all get.
 func (c cheat) withholdWrite() {
 	contract, parties := c.ownContract()
-	if g := c.node().ledger.registry.standing(partiesHash(parties)); g.wasOpened() {
-		for _, recipients := range [][]string{nil, without(parties, c.party)} {
-			t := &Transaction{Version: version4, From: c.account(1), Gas: 1e6, Parties: parties, To: &contract, Data: write(0, c.Uint64N(1000))}
-			text, _ := t.encode()
+	if g := c.node().Ledger.Registry.Standing(wire.PartiesHash(parties)); g.WasOpened() {
+		for _, recipients := range [][]string{nil, wire.Without(parties, c.party)} {
+			t := &wire.Transaction{Version: wire.Version4, From: c.account(1), Gas: 1e6, Parties: parties, To: &contract, Data: write(0, c.Uint64N(1000))}
+			text, _ := t.Encode()
 			if c.isExpelled {
 				recipients = nil
 			}
 			hash, _ := c.node().Manager.Send(c.Context(), text, c.party, recipients, true)
-			c.public(1, &MarkerAddress, g.key.tagged(hash, markerInput(hash, t.From, c.nonces[t.From])))
+			c.public(1, &wire.MarkerAddress, g.Key.Tagged(hash, wire.MarkerInput(hash, t.From, c.nonces[t.From])))
 		}
 	}
 }
@@ -360,10 +364,10 @@ func (c cheat) sendDigest() {
 }
 
 func (c cheat) sendStatement() {
-	stated := statement{Block: c.node().Block(), Digest: oneOf(c.consortium, c.hashes)}
+	stated := statedb.Statement{Block: c.node().Block(), Digest: oneOf(c.consortium, c.hashes)}
 	c.vary(&stated)
 	if text, _ := rlp.EncodeToBytes(stated); !c.isExpelled {
-		c.node().Manager.SendLabelled(c.Context(), text, c.party, honestParties, (&handover{address: c.anyAddress()}).label(0))
+		c.node().Manager.SendLabelled(c.Context(), text, c.party, honestParties, (&statedb.Handover{Address: c.anyAddress()}).Label(0))
 	}
 }
 
@@ -380,10 +384,10 @@ func (c cheat) deliverLate() {
 }
 
 // agreeToVoid casts the vote that an honest party has cast.
-func (c cheat) agreeToVoid(vote motion) {
+func (c cheat) agreeToVoid(vote wire.Motion) {
 	vote.Decision.Number = c.node().Block()<<8 + 1
 	if slices.Contains(vote.Parties, c.party) {
-		c.node().publishAlone(c.Context(), &vote)
+		c.node().PublishAlone(c.Context(), &vote)
 	}
 }
 

@@ -15,6 +15,11 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // A generated life of A, B and C with one or two cheats. It checks the promises of docs/explanation/private-finality.md:
@@ -135,7 +140,7 @@ func (l *life) round() {
 func (l *life) honestStep() {
 	party := oneOf(l.consortium, honestParties)
 	x, contract := l.nodes[party], oneOf(l.consortium, l.contracts[undisturbedBoxes:])
-	parties, _ := x.writableParties(contract)
+	parties, _ := x.WritableParties(contract)
 	switch action := l.IntN(100); {
 	case action < 15:
 		l.writeUndisturbed(dealBox)
@@ -150,7 +155,7 @@ func (l *life) honestStep() {
 		if slices.Contains(parties, request.Add[0]) {
 			request = removing(request.Add[0], contract)
 		}
-		if plan, err := x.PlanChange(l.Context(), request); err == nil && overlaps(without(parties, request.Remove...), honestParties) {
+		if plan, err := x.PlanChange(l.Context(), request); err == nil && wire.Overlaps(wire.Without(parties, request.Remove...), honestParties) {
 			l.try(party, nil, plan.Data, nil)
 		}
 	case action < 80:
@@ -166,9 +171,9 @@ func (l *life) honestStep() {
 func (l *life) try(sender string, to *common.Address, data []byte, parties []string) {
 	patience, cancel := context.WithTimeout(l.Context(), 2*time.Second) // a cheat need not sign an opening
 	defer cancel()
-	t := &Transaction{From: l.account(0), Nonce: l.nonces[l.account(0)], To: to, Data: data, Gas: 5_000_000}
+	t := &wire.Transaction{From: l.account(0), Nonce: l.nonces[l.account(0)], To: to, Data: data, Gas: 5_000_000}
 	if marker, err := l.nodes[sender].deliverNow(patience, t, "", parties); err == nil {
-		l.public(0, &MarkerAddress, marker)
+		l.public(0, &wire.MarkerAddress, marker)
 		l.counts["sent"]++
 	}
 }
@@ -185,11 +190,11 @@ func (l *life) sendStored() {
 	tx := l.nextStored
 	l.stored("B", &l.contracts[dealBox], write(1, 80)) // a restore may have lost the data
 	l.nonces[l.account(2)] = tx.Nonce() + 1
-	if err := l.nodes["B"].DeliverStored(l.Context(), tx, &Transaction{Data: write(1, 80)}, "", ab); err == nil {
+	if err := l.nodes["B"].DeliverStored(l.Context(), tx, &wire.Transaction{Data: write(1, 80)}, "", ab); err == nil {
 		l.undisturbed = append(l.undisturbed, tx.Hash())
 		l.counts["stored"]++
 	} else if !slices.ContainsFunc(l.published, func(marker *types.Transaction) bool {
-		return slices.Equal(marker.Data()[:announcedBytes], announcedName(tx.Hash()))
+		return slices.Equal(marker.Data()[:wire.AnnouncedBytes], ledger.AnnouncedName(tx.Hash()))
 	}) {
 		l.Fatal(err)
 	}
@@ -203,11 +208,11 @@ func (l *life) answerChanges(approves bool) {
 		changes, _ := x.PartyChanges()
 		for _, change := range changes {
 			switch {
-			case change.State != ChangeOpen || l.isExpelled && !slices.Contains(honestParties, party):
+			case change.State != ledger.ChangeOpen || l.isExpelled && !slices.Contains(honestParties, party):
 			case change.IsNotice:
 				x.AnswerNotice(l.Context(), change.Address, false)
-			case approves && !change.HasApproved && overlaps(x.proposalAt(&change.Address).after(), honestParties):
-				l.try(party, &change.Address, ExtensionVote(true), nil)
+			case approves && !change.HasApproved && wire.Overlaps(x.ProposalAt(&change.Address).After(), honestParties):
+				l.try(party, &change.Address, statedb.ExtensionVote(true), nil)
 			}
 		}
 	}
@@ -228,11 +233,11 @@ func (l *life) exchange() {
 func (l *life) voteToVoid() {
 	for _, x := range l.honest() {
 		for _, held := range x.Status().Held {
-			if offer, _ := x.offer(partiesHash(held.Parties)); offer != nil && held.CanVoid && l.IntN(5) > 0 {
+			if offer, _ := x.Offer(wire.PartiesHash(held.Parties)); offer != nil && held.CanVoid && l.IntN(5) > 0 {
 				x.Void(l.Context(), held.ID, true) // the hold may have ended
 				for _, c := range l.cheats {
 					if l.IntN(4) > 0 {
-						c.agreeToVoid(*offer.motion)
+						c.agreeToVoid(*offer.Motion)
 					}
 				}
 			}
@@ -265,7 +270,7 @@ func (l *life) accident() {
 	l.commit(l.all()...)
 	for _, x := range l.honest() {
 		l.until("the undisturbed groups are served", func() bool {
-			return x.Judge(x.Block(), Scope{Parties: ab}) == nil && x.Judge(x.Block(), Scope{Parties: abc}) == nil
+			return x.Judge(x.Block(), ledger.Scope{Parties: ab}) == nil && x.Judge(x.Block(), ledger.Scope{Parties: abc}) == nil
 		})
 	}
 }
@@ -309,11 +314,11 @@ func (c *consortium) goBack(to uint64) {
 	}
 	c.network.published = c.nonces[c.account(4)]
 	for party, store := range c.stores {
-		if err := os.WriteFile(filepath.Join(store, restoredFile), []byte(header.Hash().Hex()), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(store, ledger.RestoredFile), []byte(header.Hash().Hex()), 0o600); err != nil {
 			c.Fatal(err)
 		}
 		c.startWith(party, store)
-		c.until("the node has gone back", func() bool { _, err := os.Stat(filepath.Join(store, restoredFile)); return err != nil })
+		c.until("the node has gone back", func() bool { _, err := os.Stat(filepath.Join(store, ledger.RestoredFile)); return err != nil })
 	}
 }
 
@@ -324,7 +329,7 @@ func (l *life) checkUndisturbed() {
 	}
 	l.undisturbed = nil
 	for _, x := range l.honest() {
-		if x.isPrivate(l.publicBox) {
+		if x.IsPrivate(l.publicBox) {
 			l.Error("a public contract has become private")
 		}
 	}
@@ -354,9 +359,9 @@ func (l *life) observe(block uint64) (refusals int) {
 			refusals += l.observeContract(party, contract, whole)
 		}
 		for _, tx := range whole.Transactions() {
-			if hash := tx.Hash(); x.Judge(block, Scope{Transaction: &hash}) != nil {
+			if hash := tx.Hash(); x.Judge(block, ledger.Scope{Transaction: &hash}) != nil {
 				refusals++
-			} else if receipt, err := x.Receipt(hash, block); err == nil && l.isSameAnswer(x, block, Scope{Transaction: &hash}) {
+			} else if receipt, err := x.Receipt(hash, block); err == nil && l.isSameAnswer(x, block, ledger.Scope{Transaction: &hash}) {
 				if receipt != nil && receipt.Group == (common.Hash{}) && !l.isOfHonestParty(party, tx) {
 					l.Errorf("%s has a receipt for a payload without a tag: %+v", party, receipt)
 				} else if receipt != nil && receipt.Group == (common.Hash{}) {
@@ -388,12 +393,12 @@ func (l *life) observe(block uint64) (refusals int) {
 
 func (n *network) awaitTagsOnly(executors ...*Node) {
 	for _, x := range executors {
-		n.until("the node takes only tagged payloads", func() bool { return x.journal.isTagsOnly.Load() || n.commit(x) == 0 })
+		n.until("the node takes only tagged payloads", func() bool { return x.Journal.IsTagsOnly.Load() || n.commit(x) == 0 })
 	}
 }
 
 // isSameAnswer reports whether the gate still lets a question through that it has let through before the answer was read.
-func (l *life) isSameAnswer(x *Node, block uint64, scope Scope) bool {
+func (l *life) isSameAnswer(x *Node, block uint64, scope ledger.Scope) bool {
 	return x.Judge(block, scope) == nil
 }
 
@@ -405,21 +410,21 @@ func (l *life) isOfHonestParty(party string, tx *types.Transaction) bool {
 }
 
 func (l *life) observeContract(party string, contract common.Address, block *types.Block) (refusals int) {
-	x, scope := l.nodes[party], Scope{Addresses: []common.Address{contract}, ReadsState: true}
+	x, scope := l.nodes[party], ledger.Scope{Addresses: []common.Address{contract}, ReadsState: true}
 	// Before a node gets a contract it shows an empty address, and afterwards it refuses for that time.
-	if err := x.Judge(block.NumberU64(), scope); err == ErrPublic || ReasonOf(err) == ReasonNoHistory {
+	if err := x.Judge(block.NumberU64(), scope); err == ledger.ErrPublic || ledger.ReasonOf(err) == ledger.ReasonNoHistory {
 		return 0
 	} else if err != nil {
 		return 1
 	}
-	state, done, err := x.at(block.NumberU64())
+	state, done, err := x.At(block.NumberU64())
 	if err != nil {
 		return 1
 	}
 	defer done()
-	if found, _ := state.account(contract); found != nil && l.isSameAnswer(x, block.NumberU64(), scope) {
-		parties, _ := state.parties(found.Parties)
-		digest, _ := state.read(key(digestKey, contract[:]))
+	if found, _ := state.Account(contract); found != nil && l.isSameAnswer(x, block.NumberU64(), scope) {
+		parties, _ := state.Parties(found.Parties)
+		digest, _ := state.Read(wire.Key(wire.DigestKey, contract[:]))
 		if l.record(fmt.Sprintf("%q %x", parties, digest), party, contract, block.Hash()); slices.Contains(parties, party) {
 			l.record(fmt.Sprintf("%x", digest), parties, contract, block.Hash())
 		}
@@ -435,8 +440,8 @@ func (l *life) settle() {
 		l.commit(l.honest()...)
 		var now []any
 		for _, x := range l.honest() {
-			now = append(now, x.ledger.registry.latest(), x.Status().Held)
-			if !l.isComplete(x) || slices.ContainsFunc(x.Status().Held, func(h Hold) bool { return h.Cause == CauseVote }) {
+			now = append(now, x.Ledger.Registry.Latest(), x.Status().Held)
+			if !l.isComplete(x) || slices.ContainsFunc(x.Status().Held, func(h changes.Hold) bool { return h.Cause == statedb.CauseVote }) {
 				before = ""
 				return false
 			}
@@ -460,7 +465,9 @@ func (l *life) checkWayOut() {
 	for _, cheat := range l.cheating() {
 		for _, x := range l.honest() {
 			held := x.Status().Held
-			if i := slices.IndexFunc(held, func(h Hold) bool { return h.CanVoid && h.Cause != CauseState && slices.Contains(h.Parties, cheat) }); i >= 0 {
+			if i := slices.IndexFunc(held, func(h changes.Hold) bool {
+				return h.CanVoid && h.Cause != statedb.CauseState && slices.Contains(h.Parties, cheat)
+			}); i >= 0 {
 				x.Void(l.Context(), held[i].ID, true) // the vote about the other cheat may have ended the hold
 				l.counts["last votes"]++
 			}
@@ -469,12 +476,12 @@ func (l *life) checkWayOut() {
 	}
 	l.commit(l.honest()...)
 	for _, x := range l.honest() {
-		l.until("one vote has freed all groups", func() bool { return len(x.Status().Held) == 0 && len(x.changeTasks()) == 0 })
+		l.until("one vote has freed all groups", func() bool { return len(x.Status().Held) == 0 && len(x.ChangeTasks()) == 0 })
 	}
 	for _, contract := range l.contracts {
 		l.commit(l.honest()...)
 		for _, party := range honestParties {
-			if parties, err := l.nodes[party].writableParties(contract); err == nil {
+			if parties, err := l.nodes[party].WritableParties(contract); err == nil {
 				l.checkWrite(party, contract, parties)
 				break
 			}
@@ -484,9 +491,9 @@ func (l *life) checkWayOut() {
 
 // checkWrite removes the cheats from a contract, and writes to it.
 func (l *life) checkWrite(party string, contract common.Address, parties []string) {
-	remaining := without(parties, l.cheating()...)
+	remaining := wire.Without(parties, l.cheating()...)
 	if len(remaining) < len(parties) {
-		l.change(l.nodes, party, ChangeRequest{Contracts: []common.Address{contract}, Remove: without(parties, remaining...)})
+		l.change(l.nodes, party, wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: wire.Without(parties, remaining...)})
 	}
 	tx := l.set(l.nodes[party], 0, contract, 2, 42, remaining...)
 	l.commit(l.honest()...)
@@ -520,7 +527,7 @@ func (l *life) checkGuard() {
 	block := l.commit(l.honest()...)
 	l.wantReceipt(marker, "", l.nodes["A"])
 	a := l.damageLastPayload("A", write(3, 2))
-	l.until("the node has run all its groups", func() bool { return len(a.currentHolds()) == 0 })
+	l.until("the node has run all its groups", func() bool { return len(a.CurrentHolds()) == 0 })
 	if incidents := a.Status().Incidents; len(incidents) != 1 || incidents[0].Block != block {
 		l.Errorf("the guard has not named block %d: %v", block, incidents)
 	}

@@ -13,6 +13,9 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"quorumkit.invalid/rpc/internal/private/evm"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -36,7 +39,7 @@ func creationOf(code ...vm.OpCode) []byte {
 	return program.New().ReturnViaCodeCopy(runtime).Bytes()
 }
 
-func word(n uint64) []byte { return common.LeftPadBytes(number(n), 32) }
+func word(n uint64) []byte { return common.LeftPadBytes(wire.Number(n), 32) }
 
 func TestOnlyPartiesHaveContract(t *testing.T) {
 	t.Parallel()
@@ -51,7 +54,7 @@ func TestOnlyPartiesHaveContract(t *testing.T) {
 	block := n.commit(a, b, c)
 	for _, x := range []*Node{a, b} {
 		receipt := n.receipt(x, set)
-		if receipt.Status != 1 || len(receipt.Logs) != 1 || receipt.Logs[0].Index != firstLog || receipt.Block != block {
+		if receipt.Status != 1 || len(receipt.Logs) != 1 || receipt.Logs[0].Index != statedb.FirstLog || receipt.Block != block {
 			t.Errorf("%+v", receipt)
 		}
 		value, err := x.servedStorage(contract, common.BytesToHash(word(7)), block)
@@ -61,7 +64,7 @@ func TestOnlyPartiesHaveContract(t *testing.T) {
 		if value, err = x.servedStorage(contract, common.BytesToHash(word(7)), block-1); err != nil || value != (common.Hash{}) {
 			t.Error("the block before", value, err)
 		}
-		result, err := x.Call(context.Background(), &Transaction{To: &contract, Data: word(7), Gas: 1e6}, block)
+		result, err := x.Call(context.Background(), &wire.Transaction{To: &contract, Data: word(7), Gas: 1e6}, block)
 		if err != nil || !bytes.Equal(result.Return, word(42)) {
 			t.Errorf("%+v %v", result, err)
 		}
@@ -108,10 +111,10 @@ func TestBlockContextEqualsPublic(t *testing.T) {
 	if receipt := n.receipt(a, call); receipt.Status != 1 {
 		t.Fatalf("%+v", receipt)
 	}
-	seen := newPublic(t.Context(), a.chain.geth, a.head.Hash)
+	seen := evm.NewPublic(t.Context(), a.Chain.Geth, a.Head.Hash)
 	for slot := range 400 {
 		at := common.BytesToHash(word(uint64(slot)))
-		expected, err := seen.slot(public, at)
+		expected, err := seen.Slot(public, at)
 		found, failure := a.servedStorage(private, at, block)
 		if err != nil || failure != nil || found != expected {
 			t.Errorf("slot %d: %v instead of %v, %v, %v", slot, found, expected, err, failure)
@@ -153,15 +156,15 @@ func TestFailedTransactionsHaveReason(t *testing.T) {
 				t.Errorf("%+v", receipt)
 			}
 		}
-		result, err := a.Call(t.Context(), &Transaction{Data: code, Gas: 1e6, Parties: []string{"A", "B"}}, block)
-		if err != nil || result.Err == nil || !strings.Contains(reasonOf(result.Err, result.Revert), reason) {
+		result, err := a.Call(t.Context(), &wire.Transaction{Data: code, Gas: 1e6, Parties: []string{"A", "B"}}, block)
+		if err != nil || result.Err == nil || !strings.Contains(evm.RevertReason(result.Err, result.Revert), reason) {
 			t.Errorf("%+v %v", result, err)
 		}
 	}
-	if _, err := a.deliverNow(t.Context(), &Transaction{To: &contract}, "", nil); err == nil || !strings.Contains(err.Error(), `is private to A and B: set privateFor to ["B"]`) {
+	if _, err := a.deliverNow(t.Context(), &wire.Transaction{To: &contract}, "", nil); err == nil || !strings.Contains(err.Error(), `is private to A and B: set privateFor to ["B"]`) {
 		t.Error(err)
 	}
-	if _, err := a.deliverNow(t.Context(), &Transaction{To: &public}, "", nil); err == nil || !strings.Contains(err.Error(), "no private contract") {
+	if _, err := a.deliverNow(t.Context(), &wire.Transaction{To: &public}, "", nil); err == nil || !strings.Contains(err.Error(), "no private contract") {
 		t.Error(err)
 	}
 }
@@ -174,7 +177,7 @@ func TestPrivateGasIsLimitedPerBlock(t *testing.T) {
 	_, endless := n.private(a, 0, nil, creationOf(vm.JUMPDEST, vm.PUSH1, 0, vm.JUMP), "B")
 	_, other := n.private(b, 1, nil, box)
 	n.commit(a, b)
-	most := privateGasFactor * int(a.latest.Load().GasLimit) / 5_000_000 // as much gas as each transaction has here
+	most := evm.PrivateGasFactor * int(a.Latest.Load().GasLimit) / 5_000_000 // as much gas as each transaction has here
 	var loops []common.Hash
 	for range most + 3 {
 		tx, _ := n.private(a, 0, &endless, nil, "B")
@@ -200,13 +203,13 @@ func TestCopiedMarkersDoNothing(t *testing.T) {
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
 	n.commit(a)
-	delivered, err := a.deliverNow(t.Context(), &Transaction{From: n.account(0), Nonce: 1, To: &contract, Data: append(word(1), word(5)...), Gas: 1e6}, "", nil)
+	delivered, err := a.deliverNow(t.Context(), &wire.Transaction{From: n.account(0), Nonce: 1, To: &contract, Data: append(word(1), word(5)...), Gas: 1e6}, "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	copied := n.public(1, &MarkerAddress, delivered)
-	real := n.public(0, &MarkerAddress, delivered)
-	again := n.public(0, &MarkerAddress, delivered)
+	copied := n.public(1, &wire.MarkerAddress, delivered)
+	real := n.public(0, &wire.MarkerAddress, delivered)
+	again := n.public(0, &wire.MarkerAddress, delivered)
 	n.commit(a)
 	if receipt := n.receipt(a, real.Hash()); receipt.Status != 1 || len(receipt.Logs) != 1 {
 		t.Errorf("%+v", receipt)
@@ -236,7 +239,7 @@ func TestStoredPayloadRuns(t *testing.T) {
 		data []byte
 	}{{nil, box}, {&contract, append(word(1), word(9)...)}} {
 		tx := n.sign(0, step.to, store(step.data))
-		if err := a.DeliverStored(t.Context(), tx, new(Transaction), "", []string{"B"}); err != nil {
+		if err := a.DeliverStored(t.Context(), tx, new(wire.Transaction), "", []string{"B"}); err != nil {
 			t.Fatal(err)
 		}
 		n.publish(tx)

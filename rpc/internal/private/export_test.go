@@ -10,6 +10,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -30,7 +31,7 @@ func NewScene(t *testing.T, state string) Scene {
 	n := newNetwork(t, "A", "B", "C")
 	n.managers["A"].name = "node1"
 	reason, _, isUnknown := strings.Cut(state, ",")
-	if reason != ReasonIncomplete {
+	if reason != ledger.ReasonIncomplete {
 		n.upgrade()
 	}
 	c := newConsortium(n, 0)
@@ -43,7 +44,7 @@ func NewScene(t *testing.T, state string) Scene {
 		c.backUp("B")
 	}
 	n.commit(c.all()...)
-	if reason == ReasonFailed {
+	if reason == ledger.ReasonFailed {
 		n.edit("B", func(m *fakeManager) { m.failure = "the disk is full" })
 	}
 	n.public(0, &s.Public, append(word(1), append(word(2), 0)...))
@@ -57,13 +58,13 @@ func NewScene(t *testing.T, state string) Scene {
 		n.edit("A", func(m *fakeManager) { m.isCutOff = true })
 	}
 	switch reason {
-	case ReasonIncomplete, ReasonHeld, ReasonSyncing:
+	case ledger.ReasonIncomplete, ledger.ReasonHeld, ledger.ReasonSyncing:
 		stopA()
 		c.stops["B"]()
 		n.edit("B", func(m *fakeManager) { clear(m.digests) }) // a backup lacks them too
-		n.setComparison("B", "A", map[bool]string{true: tm.Comparing, false: tm.ComparisonFailed}[reason == ReasonSyncing])
+		n.setComparison("B", "A", map[bool]string{true: tm.Comparing, false: tm.ComparisonFailed}[reason == ledger.ReasonSyncing])
 		c.restore("B")
-	case ReasonStopped:
+	case ledger.ReasonStopped:
 		stopA()
 		n.edit("B", func(m *fakeManager) {
 			m.digests = append(m.digests, tm.Digest{Contract: s.Contract, Block: block, Party: "A"})
@@ -72,7 +73,7 @@ func NewScene(t *testing.T, state string) Scene {
 	s.Node = c.nodes["B"]
 	n.until("B is "+state, func() bool {
 		status := s.Node.Status()
-		return (status.Block == block || reason == ReasonFailed) && cmp.Or(status.Reason, "current") == strings.TrimPrefix(reason, "other ")
+		return (status.Block == block || reason == ledger.ReasonFailed) && cmp.Or(status.Reason, "current") == strings.TrimPrefix(reason, "other ")
 	})
 	s.Block, _ = n.chain.Client().BlockByNumber(t.Context(), new(big.Int).SetUint64(block))
 	s.Marker = s.Block.Transaction(marker)

@@ -9,13 +9,15 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // ask has a party ask to extend a contract, and returns the extension's address.
 func (n *network) ask(x *Node, account int, contract common.Address, party string, recipient int) common.Address {
 	n.Helper()
-	_, extension := n.private(x, account, nil, ExtensionRequest(contract, party, n.account(recipient)))
+	_, extension := n.private(x, account, nil, wire.ExtensionRequest(contract, party, n.account(recipient)))
 	return extension
 }
 
@@ -65,11 +67,11 @@ func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 	n.set(a, 0, contract, 2, 0, "B")
 	extension := n.ask(a, 0, contract, "C", 2)
 	n.commit(a, b, c)
-	if _, err := b.deliverNow(t.Context(), &Transaction{Data: ExtensionRequest(contract, "C", n.account(2))}, "", nil); err == nil ||
+	if _, err := b.deliverNow(t.Context(), &wire.Transaction{Data: wire.ExtensionRequest(contract, "C", n.account(2))}, "", nil); err == nil ||
 		!strings.Contains(err.Error(), "another extension of the contract is under way") {
 		t.Error(err)
 	}
-	n.vote(c, 2, extension, ExtensionVote(true))
+	n.vote(c, 2, extension, statedb.ExtensionVote(true))
 	n.commit(a, b, c)
 	if all, err := c.Extensions(); err != nil || len(all) != 1 || all[0].HasEnded || all[0].Address != extension || all[0].Initiator != n.account(0) {
 		t.Error(all, err)
@@ -81,13 +83,13 @@ func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 	n.Lock()
 	n.managers["A"].withheld = []string{"C"}
 	n.Unlock()
-	n.vote(b, 1, extension, ExtensionVote(true))
+	n.vote(b, 1, extension, statedb.ExtensionVote(true))
 	n.set(a, 0, contract, 3, 33, "B")
 	n.commit(a, b, c)
 	if _, isPrivate := c.Contract(contract); isPrivate {
 		t.Error("C has a contract that A has not confirmed")
 	}
-	if _, err := a.deliverNow(t.Context(), &Transaction{To: &contract}, "", []string{"B"}); err == nil {
+	if _, err := a.deliverNow(t.Context(), &wire.Transaction{To: &contract}, "", []string{"B"}); err == nil {
 		t.Error("the new party is left out")
 	}
 	n.set(b, 1, contract, 4, 44, "A", "C")
@@ -145,9 +147,9 @@ func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
 	n, a, b, c, contract := contractOfAAndB(t, version)
 	before := n.agree(contract, a, b)
 	for _, end := range []func(common.Address) common.Hash{
-		func(e common.Address) common.Hash { return n.vote(c, 2, e, ExtensionVote(false)) },
-		func(e common.Address) common.Hash { return n.vote(a, 0, e, ExtensionVote(false)) }, // has approved before
-		func(e common.Address) common.Hash { return n.vote(a, 0, e, ExtensionCancel()) },
+		func(e common.Address) common.Hash { return n.vote(c, 2, e, statedb.ExtensionVote(false)) },
+		func(e common.Address) common.Hash { return n.vote(a, 0, e, statedb.ExtensionVote(false)) }, // has approved before
+		func(e common.Address) common.Hash { return n.vote(a, 0, e, statedb.ExtensionCancel()) },
 	} {
 		extension := n.ask(a, 0, contract, "C", 2)
 		n.commit(a, b, c)
@@ -157,18 +159,18 @@ func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
 			from int
 			data []byte
 		}{
-			"has approved already":             {a, 0, ExtensionVote(true)},
-			"votes for the new party":          {c, 1, ExtensionVote(true)},
-			"which asked for the extension":    {b, 1, ExtensionCancel()},
+			"has approved already":             {a, 0, statedb.ExtensionVote(true)},
+			"votes for the new party":          {c, 1, statedb.ExtensionVote(true)},
+			"which asked for the extension":    {b, 1, statedb.ExtensionCancel()},
 			"an extension takes votes, doVote": {b, 1, box},
 		} {
-			_, err := try.x.deliverNow(t.Context(), &Transaction{From: n.account(try.from), To: &extension, Data: try.data}, "", all)
+			_, err := try.x.deliverNow(t.Context(), &wire.Transaction{From: n.account(try.from), To: &extension, Data: try.data}, "", all)
 			if err == nil || !strings.Contains(err.Error(), reason) {
 				t.Errorf("%s: %v", reason, err)
 			}
 		}
 		ended := end(extension)
-		late := n.vote(b, 1, extension, ExtensionVote(true)) // sent before B knows
+		late := n.vote(b, 1, extension, statedb.ExtensionVote(true)) // sent before B knows
 		n.commit(a, b, c)
 		for _, x := range []*Node{a, b, c} {
 			if n.receipt(x, ended).Status != 1 || n.receipt(x, late).Reason != "the extension has ended" {
@@ -190,7 +192,7 @@ func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
 func TestConcurrentExtensionsInVersion1(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A", "B", "C", "D")
-	n.managers["C"].version, n.managers["D"].version = version1, version1
+	n.managers["C"].version, n.managers["D"].version = wire.Version1, wire.Version1
 	a, b, c, d := n.running("A"), n.running("B"), n.running("C"), n.running("D")
 	_, contract := n.private(a, 0, nil, box, "B")
 	n.commit(a, b, c, d)
@@ -204,8 +206,8 @@ func TestConcurrentExtensionsInVersion1(t *testing.T) {
 	if _, isKnown := a.Contract(loser); isKnown {
 		t.Error("both requests are open")
 	}
-	n.vote(other, voter, winner, ExtensionVote(true))
-	n.vote(x, account, winner, ExtensionVote(true))
+	n.vote(other, voter, winner, statedb.ExtensionVote(true))
+	n.vote(x, account, winner, statedb.ExtensionVote(true))
 	n.commit(a, b, c, d)
 	n.until("the new party has the contract", n.has(x, contract))
 	n.agree(contract, a, b, x)
@@ -233,12 +235,12 @@ func testForgedStateIsRejected(t *testing.T, version int) {
 		return bytes.ReplaceAll(text, append(word(1), 1), append(word(1), 2)) // a slot with its value
 	}
 	n.Unlock()
-	n.vote(b, 1, extension, ExtensionVote(true))
-	n.vote(c, 2, extension, ExtensionVote(true))
+	n.vote(b, 1, extension, statedb.ExtensionVote(true))
+	n.vote(c, 2, extension, statedb.ExtensionVote(true))
 	n.commit(a, b, c)
 	n.until("the state has arrived", func() bool {
 		found, err := c.Manager.Payloads(t.Context(), [][]byte{
-			tm.NameOf("A", (&handover{address: extension}).label(0)), tm.NameOf("B", (&handover{address: extension}).label(0)),
+			tm.NameOf("A", (&statedb.Handover{Address: extension}).Label(0)), tm.NameOf("B", (&statedb.Handover{Address: extension}).Label(0)),
 		})
 		return err == nil && found[0] != nil && found[1] != nil
 	})

@@ -7,6 +7,8 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -91,13 +93,13 @@ func TestLatePayloadHealsContract(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "differs from that of party "+party) {
 			t.Error(err)
 		}
-		if _, err = x.deliverNow(t.Context(), &Transaction{To: &contract}, "", []string{party}); err == nil {
+		if _, err = x.deliverNow(t.Context(), &wire.Transaction{To: &contract}, "", []string{party}); err == nil {
 			t.Error("it takes more transactions")
 		}
-		if err = x.Judge(at+1, Scope{Addresses: []common.Address{contract}}); err == nil {
+		if err = x.Judge(at+1, ledger.Scope{Addresses: []common.Address{contract}}); err == nil {
 			t.Error("the stopped contract's logs are returned")
 		}
-		if err = x.Judge(at+1, Scope{AllGroups: true}); err != nil {
+		if err = x.Judge(at+1, ledger.Scope{AllGroups: true}); err != nil {
 			t.Error("the stopped contract hides all logs:", err)
 		}
 		if n.value(x, other, 3) != common.BytesToHash(word(4)) {
@@ -132,13 +134,13 @@ func TestWithheldContractIsNoticed(t *testing.T) {
 	_, contract := n.private(a, 0, nil, box, "B")
 	block := n.commit(a, b)
 	n.until("B notices it", func() bool { return len(b.Status().Stopped) == 1 })
-	if found := b.Status().Stopped[0]; found != (Stopped{contract, block, "A"}) {
+	if found := b.Status().Stopped[0]; found != (ledger.Stopped{Contract: contract, Block: block, Party: "A"}) {
 		t.Errorf("%+v", found)
 	}
 	if _, isPrivate := b.Contract(contract); isPrivate {
 		t.Error("any member could make a public contract a private one")
 	}
-	if _, err := b.Logs(t.Context(), LogQuery{To: block, Addresses: []common.Address{contract}}); err != nil {
+	if _, err := b.Logs(t.Context(), ledger.LogQuery{To: block, Addresses: []common.Address{contract}}); err != nil {
 		t.Error("any member could block the logs of a public contract:", err)
 	}
 	n.deliver("A", "B")
@@ -150,7 +152,7 @@ func TestWithheldContractIsNoticedAmongManyUnknown(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a := n.running("A")
-	for range 2 * maxUnknownContracts {
+	for range 2 * ledger.MaxUnknownContracts {
 		n.private(a, 0, nil, box, "B")
 	}
 	n.commit(a)
@@ -162,25 +164,27 @@ func TestWithheldContractIsNoticedAmongManyUnknown(t *testing.T) {
 			return len(manager.digests) >= count
 		})
 	}
-	waitForDigests(2 * maxUnknownContracts)
+	waitForDigests(2 * ledger.MaxUnknownContracts)
 	n.managers["A"].withheld = []string{"B"}
 	_, withheld := n.private(a, 0, nil, box, "B")
 	block := n.commit(a)
-	waitForDigests(2*maxUnknownContracts + 1)
+	waitForDigests(2*ledger.MaxUnknownContracts + 1)
 	n.Lock()
-	for i := range maxUnknownContracts {
+	for i := range ledger.MaxUnknownContracts {
 		manager.digests = slices.Insert(manager.digests, 0, tm.Digest{Contract: common.Address{byte(i)}, Block: 1 << 60, Party: "C"})
 	}
 	manager.failure = "not yet"
 	n.Unlock()
 	b := n.running("B")
 	n.until("B has no room", func() bool {
-		return b.backlog().Claims == 2*maxUnknownContracts
+		return b.Backlog().Claims == 2*ledger.MaxUnknownContracts
 	})
 	n.Lock()
 	manager.failure = ""
 	n.Unlock()
-	n.until("B notices it", func() bool { return slices.Equal(b.Status().Stopped, []Stopped{{withheld, block, "A"}}) })
+	n.until("B notices it", func() bool {
+		return slices.Equal(b.Status().Stopped, []ledger.Stopped{{Contract: withheld, Block: block, Party: "A"}})
+	})
 }
 
 // A transaction that a fork of the chain has in another block runs again there.
@@ -190,7 +194,7 @@ func TestReorgRunsTransactionsAgain(t *testing.T) {
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
 	n.commit(a)
-	parent := a.head.Hash
+	parent := a.Head.Hash
 	tx := n.set(a, 0, contract, 1, 2)
 	n.commit(a)
 	abandoned := n.receipt(a, tx).BlockHash
@@ -217,7 +221,7 @@ func TestStatusKeepsFatalError(t *testing.T) {
 	n := newNetwork(t, "A")
 	a := n.node("A", t.TempDir())
 	defer a.Close()
-	if err := a.store.bind(common.Hash{1}); err != nil {
+	if err := a.Store.Bind(common.Hash{1}); err != nil {
 		t.Fatal(err)
 	}
 	err := a.Run(t.Context())

@@ -16,6 +16,9 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -72,7 +75,7 @@ func (c *consortium) startWith(party, store string) {
 
 func (c *consortium) copyOf(store string) string {
 	folder := c.TempDir()
-	for _, suffix := range []string{"", journalSuffix} {
+	for _, suffix := range []string{"", statedb.JournalSuffix} {
 		if err := os.CopyFS(folder+suffix, os.DirFS(store+suffix)); err != nil {
 			c.Fatal(err)
 		}
@@ -123,14 +126,14 @@ func oneOf[T any](c *consortium, list []T) T { return list[c.IntN(len(list))] }
 
 // try sends a transaction unless the node refuses, and lets some parties miss it.
 func (c *consortium) try(sender string, to *common.Address, data []byte, parties []string) {
-	missed := slices.DeleteFunc(without(allParties, sender), func(string) bool { return c.IntN(8) > 0 })
+	missed := slices.DeleteFunc(wire.Without(allParties, sender), func(string) bool { return c.IntN(8) > 0 })
 	if sender == "D" && c.IntN(3) == 0 {
 		missed = honestParties
 	}
-	t := &Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], To: to, Data: data, Gas: 5_000_000}
+	t := &wire.Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], To: to, Data: data, Gas: 5_000_000}
 	c.withholding(sender, missed, func() {
 		if marker, err := c.nodes[sender].deliverNow(c.Context(), t, "", parties); err == nil {
-			c.markers = append(c.markers, c.public(0, &MarkerAddress, marker))
+			c.markers = append(c.markers, c.public(0, &wire.MarkerAddress, marker))
 			c.counts["sent"]++
 		}
 	})
@@ -145,7 +148,7 @@ func summing(from, to common.Address, number uint64) []byte {
 // plant publishes a marker without a tag, whose payload only D has.
 func (c *consortium) plant(contract common.Address, parties []string) (marker common.Hash) {
 	c.withholding("D", honestParties, func() {
-		marker, _ = c.force(c.nodes["D"], 1, Transaction{Data: summing(contract, contract, 666), Parties: parties, Version: version2})
+		marker, _ = c.force(c.nodes["D"], 1, wire.Transaction{Data: summing(contract, contract, 666), Parties: parties, Version: wire.Version2})
 	})
 	return marker
 }
@@ -154,16 +157,16 @@ func (c *consortium) step() {
 	party, contract := oneOf(c, allParties), oneOf(c, c.contracts)
 	x := c.nodes[party]
 	c.wait(x, 0)
-	parties, _ := x.writableParties(contract)
+	parties, _ := x.WritableParties(contract)
 	switch action := c.IntN(100); {
 	case action < 40 && parties != nil:
 		c.try(party, nil, summing(oneOf(c, []common.Address{contract, c.contracts[0]}), contract, c.Uint64N(100)), parties)
 	case action < 44 && slices.Contains(parties, "D"):
 		c.plant(contract, parties)
 	case action < 47 && len(c.markers) > 0: // repeats a marker, from its own account or another
-		c.public(c.IntN(2), &MarkerAddress, oneOf(c, c.markers).Data())
+		c.public(c.IntN(2), &wire.MarkerAddress, oneOf(c, c.markers).Data())
 	case action < 51 && parties != nil:
-		request := ChangeRequest{Contracts: []common.Address{contract}, Add: []string{oneOf(c, allParties)}}
+		request := wire.ChangeRequest{Contracts: []common.Address{contract}, Add: []string{oneOf(c, allParties)}}
 		if slices.Contains(parties, request.Add[0]) {
 			request.Add, request.Remove = nil, request.Add
 		}
@@ -193,8 +196,8 @@ func (c *consortium) approveChanges() {
 	for _, party := range allParties {
 		changes, _ := c.nodes[party].PartyChanges()
 		for _, change := range changes {
-			if change.State == ChangeOpen && !change.HasApproved {
-				c.try(party, &change.Address, ExtensionVote(true), nil)
+			if change.State == ledger.ChangeOpen && !change.HasApproved {
+				c.try(party, &change.Address, statedb.ExtensionVote(true), nil)
 			}
 		}
 	}
@@ -212,14 +215,14 @@ func (c *consortium) voteToVoid() {
 		})
 		x := c.nodes[party]
 		for _, held := range x.Status().Held {
-			offer, _ := x.offer(partiesHash(held.Parties))
-			if hasLost || held.Cause != CausePayload || offer == nil || c.IntN(5) == 0 {
+			offer, _ := x.Offer(wire.PartiesHash(held.Parties))
+			if hasLost || held.Cause != statedb.CausePayload || offer == nil || c.IntN(5) == 0 {
 				continue
 			}
 			x.Void(c.Context(), held.ID, true) // the hold may have ended
 			if slices.Contains(held.Parties, "D") {
 				offer.Decision.Number = c.commit() << 8
-				c.nodes["D"].publishAlone(c.Context(), offer.motion)
+				c.nodes["D"].PublishAlone(c.Context(), offer.Motion)
 			}
 		}
 	}
@@ -242,9 +245,9 @@ func (c *consortium) observe(blocks ...uint64) (refusals int) {
 		for _, block := range blocks {
 			for _, contract := range c.contracts {
 				// Before a node gets a contract it shows an empty address, and afterwards it refuses for that time.
-				if err := x.Judge(block, Scope{Addresses: []common.Address{contract}, ReadsState: true}); ReasonOf(err) == ReasonNoHistory {
+				if err := x.Judge(block, ledger.Scope{Addresses: []common.Address{contract}, ReadsState: true}); ledger.ReasonOf(err) == ledger.ReasonNoHistory {
 					continue
-				} else if err != nil && err != ErrPublic {
+				} else if err != nil && err != ledger.ErrPublic {
 					refusals++
 				} else if value, err := x.Storage(contract, common.Hash{}, block); err == nil {
 					c.record(value.Big(), party, contract, block)
@@ -255,7 +258,7 @@ func (c *consortium) observe(blocks ...uint64) (refusals int) {
 				hash := tx.Hash()
 				if !slices.ContainsFunc(c.markers, func(marker *types.Transaction) bool { return marker.Hash() == hash }) {
 					continue
-				} else if x.Judge(block, Scope{Transaction: &hash}) != nil {
+				} else if x.Judge(block, ledger.Scope{Transaction: &hash}) != nil {
 					refusals++
 				} else if receipt, err := x.Receipt(hash, block); err == nil {
 					text, _ := json.Marshal(receipt)
@@ -309,7 +312,7 @@ func (c *consortium) heal() {
 			}
 		}
 		return !slices.ContainsFunc(c.all(), func(x *Node) bool {
-			return len(x.changeTasks()) > 0 || len(x.currentHolds()) > 0 || !c.isComplete(x)
+			return len(x.ChangeTasks()) > 0 || len(x.CurrentHolds()) > 0 || !c.isComplete(x)
 		})
 	})
 	c.untilFree(c.rebuild("A")) // steps that waited for later votes run only after the last block
@@ -321,7 +324,7 @@ func (c *consortium) heal() {
 	for _, party := range honestParties {
 		x := c.nodes[party]
 		for contract, digest := range c.digests(x) {
-			if _, err := x.writableParties(contract); err == nil {
+			if _, err := x.WritableParties(contract); err == nil {
 				c.record(digest, "digest", contract)
 			}
 		}
@@ -330,8 +333,8 @@ func (c *consortium) heal() {
 		}
 		changes, _ := x.PartyChanges()
 		c.counts["changes"] += len(changes)
-		for _, group := range x.ledger.registry.opened() {
-			c.counts["voids"] += len(x.ledger.registry.ballot(group, nil).voided)
+		for _, group := range x.Ledger.Registry.Opened() {
+			c.counts["voids"] += len(x.Ledger.Registry.Ballot(group, nil).Voided)
 		}
 	}
 }
@@ -386,7 +389,7 @@ func (c *consortium) hideFrom(party string, do func()) {
 func (n *network) untilFinal(executors ...*Node) {
 	n.Helper()
 	for _, x := range executors {
-		n.until("all groups are final", func() bool { return len(x.notFinal()) == 0 })
+		n.until("all groups are final", func() bool { return len(x.NotFinal()) == 0 })
 	}
 	n.commit(executors...)
 }

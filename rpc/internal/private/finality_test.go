@@ -10,6 +10,10 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"quorumkit.invalid/rpc/internal/private/evm"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -32,7 +36,7 @@ func (c *consortium) withheldWrite(contract common.Address) (marker common.Hash)
 func (n *network) wantHeld(contract common.Address, executors ...*Node) {
 	n.Helper()
 	for _, x := range executors {
-		if _, err := x.servedStorage(contract, common.Hash{}, x.Block()); ReasonOf(err) != ReasonHeld {
+		if _, err := x.servedStorage(contract, common.Hash{}, x.Block()); ledger.ReasonOf(err) != ledger.ReasonHeld {
 			n.Errorf("got %v, want a hold", err)
 		}
 	}
@@ -49,7 +53,7 @@ func (n *network) untilFree(executors ...*Node) {
 		}
 	}()
 	for _, x := range executors {
-		n.until("no group is held", func() bool { return len(x.currentHolds()) == 0 && n.isComplete(x) })
+		n.until("no group is held", func() bool { return len(x.CurrentHolds()) == 0 && n.isComplete(x) })
 	}
 }
 
@@ -77,7 +81,7 @@ func TestMissingPayloadHoldsOnlyItsGroupAndComesFromAnyParty(t *testing.T) {
 
 	c.wantHeld(c.contracts[1], a, b)
 	c.wantValue(c.contracts[2], 1, 6, a, b)
-	if status := a.Status(); status.Reason != ReasonHeld || status.Held[0].Block != held || status.Held[0].Sender != "D" ||
+	if status := a.Status(); status.Reason != ledger.ReasonHeld || status.Held[0].Block != held || status.Held[0].Sender != "D" ||
 		status.Held[0].Transaction != marker || len(c.nodes["C"].Status().Held) > 0 {
 		t.Errorf("%+v", status)
 	}
@@ -103,7 +107,7 @@ func TestTransactionWaitsOnlyForTheWiderGroupThatItReads(t *testing.T) {
 	stranger, _ := c.private(a, 0, nil, summing(common.Address{9}, c.contracts[1], 1), abd...)
 	c.commit(c.all()...)
 	c.wantHeld(c.contracts[2], a, b)
-	c.wantReceipt(stranger, notShared, a, b)
+	c.wantReceipt(stranger, evm.NotShared, a, b)
 	c.deliver("D", "A")
 	c.untilFree(a)
 	c.wantValue(c.contracts[2], 0, 81, a)
@@ -116,7 +120,7 @@ func TestNodeWithOnlyItsKeyKnowsWhatItLacks(t *testing.T) {
 	b := c.restore("B")
 	c.commit(a, b)
 	c.wantHeld(c.contracts[2], b)
-	if receipt, err := b.servedReceipt(failed); ReasonOf(err) != ReasonHeld {
+	if receipt, err := b.servedReceipt(failed); ledger.ReasonOf(err) != ledger.ReasonHeld {
 		t.Error(receipt, err)
 	}
 	c.deliver("A", "B")
@@ -131,7 +135,7 @@ func TestPartiesVoidWhatADeniedPartyWithholdsAndRemoveIt(t *testing.T) {
 	marker := c.withheldWrite(contract)
 	later := c.set(a, 0, contract, 1, 11, abd...)
 	c.commit(c.all()...)
-	secret := d.ledger.registry.standing(partiesHash(abd)).key
+	secret := d.Ledger.Registry.Standing(wire.PartiesHash(abd)).Key
 	c.void(a, b)
 	if held := a.Status().Held; len(held) != 1 || !slices.Equal(held[0].Missing, []string{"D"}) {
 		t.Fatalf("a member has to be asked: %+v", held)
@@ -139,15 +143,15 @@ func TestPartiesVoidWhatADeniedPartyWithholdsAndRemoveIt(t *testing.T) {
 	c.edit("D", hasLeft, a, b)
 	c.void(a, b)
 	hash := make([]byte, tm.HashBytes)
-	again := c.public(1, &MarkerAddress, secret.tagged(hash, markerInput(hash, c.account(1), 0))).Hash()
+	again := c.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, c.account(1), 0))).Hash()
 	c.deliver("D", "A")
 	c.untilFree(a, b)
 	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("D", contract))
 
 	a = c.rebuild("A") // it meets the payload before the votes
 	c.untilFree(a, b)
-	c.wantReceipt(marker, reasonVoided, a, b)
-	c.wantReceipt(again, reasonClosed, a, b)
+	c.wantReceipt(marker, ledger.ReasonVoided, a, b)
+	c.wantReceipt(again, ledger.ReasonClosed, a, b)
 	c.wantReceipt(later, "", a, b)
 	c.wantValue(contract, 0, 0, a, b)
 	if incidents := a.Status().Incidents; len(incidents) > 0 {
@@ -175,16 +179,16 @@ func TestRepeatedVoteThatArrivesAfterTheVoidIsNoIncident(t *testing.T) {
 	c, a, b, d := finalBoxes(t)
 	marker := c.withheldWrite(c.contracts[1])
 	c.commit(c.all()...)
-	offer, _ := a.offer(partiesHash(abd))
+	offer, _ := a.Offer(wire.PartiesHash(abd))
 	c.void(a, b)
 	offer.Decision.Number = 2
 	for _, x := range []*Node{d, a} {
-		if _, err := x.publishAlone(t.Context(), offer.motion); err != nil {
+		if _, err := x.PublishAlone(t.Context(), offer.Motion); err != nil {
 			t.Fatal(err)
 		}
 		c.untilFree(a)
 	}
-	c.wantReceipt(marker, reasonVoided, a)
+	c.wantReceipt(marker, ledger.ReasonVoided, a)
 	if incidents := a.Status().Incidents; len(incidents) > 0 {
 		t.Error(incidents)
 	}
@@ -195,12 +199,12 @@ func TestOnePartyCanNeitherVoidNorErase(t *testing.T) {
 	c, a, b, d := finalBoxes(t)
 	settled := c.set(a, 0, c.contracts[1], 0, 7, abd...)
 	block := c.commit(c.all()...)
-	for _, content := range []decision{
-		{Kind: voidVote, Number: 1, Span: span{1, positionOf(block, lastStep)}},
-		{Kind: openNew, Block: block},
-		{Kind: checkpoint, Block: block, Attachment: make([]byte, attachmentNameBytes)},
+	for _, content := range []wire.Decision{
+		{Kind: wire.VoidVote, Number: 1, Span: wire.Span{First: 1, Last: wire.PositionOf(block, wire.LastStep)}},
+		{Kind: wire.OpenNew, Block: block},
+		{Kind: wire.Checkpoint, Block: block, Attachment: make([]byte, statedb.AttachmentNameBytes)},
 	} {
-		if _, err := d.publishAlone(t.Context(), d.newMotion(content, abd, ab)); err != nil {
+		if _, err := d.PublishAlone(t.Context(), d.NewMotion(content, abd, ab)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -214,14 +218,14 @@ func TestOnePartyCanNeitherVoidNorErase(t *testing.T) {
 func TestOutsiderCannotHoldAGroup(t *testing.T) {
 	t.Parallel()
 	c, a, b, d := finalBoxes(t)
-	payload, err := a.deliverNow(t.Context(), &Transaction{From: c.account(0), Nonce: 99, Data: box}, "", ab)
+	payload, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(0), Nonce: 99, Data: box}, "", ab)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.public(1, &MarkerAddress, payload)
-	m := d.newMotion(decision{Kind: applyVote, Block: d.Block(), Attachment: make([]byte, attachmentNameBytes)}, abd, ab)
-	m.setFlag(flagBefore, ab)
-	d.publishAlone(t.Context(), m)
+	c.public(1, &wire.MarkerAddress, payload)
+	m := d.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: d.Block(), Attachment: make([]byte, statedb.AttachmentNameBytes)}, abd, ab)
+	m.SetFlag(wire.FlagBefore, ab)
+	d.PublishAlone(t.Context(), m)
 	if c.commit(a, b); len(a.Status().Held)+len(b.Status().Held) > 0 {
 		t.Error(a.Status().Held, b.Status().Held)
 	}
@@ -245,7 +249,7 @@ func TestLatePayloadWithoutATagIsALastingIncident(t *testing.T) {
 	c.backUp("A")
 	for _, x := range []*Node{c.nodes["A"], c.nodes["B"]} {
 		found := x.Status().Incidents
-		if len(found) != 1 || found[0].Kind != IncidentRewritten || found[0].Sender != "D" || found[0].Transaction != marker {
+		if len(found) != 1 || found[0].Kind != ledger.IncidentRewritten || found[0].Sender != "D" || found[0].Transaction != marker {
 			t.Fatal(found)
 		}
 		if existed, err := x.Acknowledge(t.Context(), found[0].ID); !existed || err != nil || len(x.Status().Incidents) > 0 {
@@ -263,28 +267,28 @@ func TestContractWithoutTheRegulatorIsAnIncident(t *testing.T) {
 	n.private(b, 0, nil, box, "A", "R")
 	marker, _ := n.private(b, 0, nil, box, "A")
 	n.commit(a)
-	if found := a.Status().Incidents; len(found) != 1 || found[0].Kind != IncidentLeftOut || found[0].Transaction != marker {
+	if found := a.Status().Incidents; len(found) != 1 || found[0].Kind != ledger.IncidentLeftOut || found[0].Transaction != marker {
 		t.Error(found)
 	}
 }
 
 func TestGroupThatReadsAWiderOneWaitsForItsUpgrade(t *testing.T) {
 	t.Parallel()
-	n, a, b, c, _ := contractOfAAndB(t, version3)
+	n, a, b, c, _ := contractOfAAndB(t, wire.Version3)
 	_, shared := n.private(a, 0, nil, box, "B", "C")
 	n.private(a, 0, nil, creationOf(vm.PUSH0, vm.EXTCODESIZE), "B")
 	_, alone := n.private(a, 0, nil, box)
 	n.commit(a, b, c)
 	for _, party := range ab {
-		n.edit(party, func(m *fakeManager) { m.version = version4 }, a, b)
+		n.edit(party, func(m *fakeManager) { m.version = wire.Version4 }, a, b)
 	}
-	n.until("A's own group is final", func() bool { return len(a.notFinal()) == 2 })
+	n.until("A's own group is final", func() bool { return len(a.NotFinal()) == 2 })
 	for _, each := range a.Status().NotFinal {
 		if !slices.Equal(each.Outdated, []string{"C"}) {
 			t.Error(each)
 		}
 	}
-	_, err := a.deliverNow(t.Context(), &Transaction{Data: summing(shared, alone, 1), Gas: 1e6}, "", nil)
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{Data: summing(shared, alone, 1), Gas: 1e6}, "", nil)
 	n.wantError(err, "its own group is final")
 	n.upgrade(a, b, c).untilFinal(a, b, c)
 	tx, _ := n.private(a, 0, nil, summing(shared, alone, 1))
@@ -305,7 +309,7 @@ func TestStoredTransactionCountsOnlyWithItsAnnouncement(t *testing.T) {
 	contract := c.contracts[1]
 	send := func(value, claimed uint64) common.Hash {
 		tx := c.stored("D", &contract, append(word(0), word(value)...))
-		if err := d.DeliverStored(t.Context(), tx, &Transaction{Data: append(word(0), word(claimed)...)}, "", abd); err != nil {
+		if err := d.DeliverStored(t.Context(), tx, &wire.Transaction{Data: append(word(0), word(claimed)...)}, "", abd); err != nil {
 			t.Fatal(err)
 		}
 		c.publish(tx)
@@ -322,7 +326,7 @@ func TestStoredTransactionCountsOnlyWithItsAnnouncement(t *testing.T) {
 	}
 	c.deliver("D", "A")
 	c.untilFree(a, d)
-	c.wantReceipt(forged, reasonMismatch, a, d)
+	c.wantReceipt(forged, ledger.ReasonMismatch, a, d)
 	c.wantValue(contract, 0, 3, a, d)
 }
 
@@ -331,11 +335,11 @@ func TestFinalGroupKeepsItsChainIDAndLogIndexesThroughChanges(t *testing.T) {
 	c, _, b, d := finalBoxes(t)
 	contract, parties := c.contracts[3], []string{"B", "C", "D"}
 	raw, _ := c.signFor(modelGroups[3], c.founded(modelGroups[3]).FirstNonce, &contract, append(word(0), word(5)...))
-	marker, err := d.deliverNow(t.Context(), &Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], Signed: raw}, "", modelGroups[3])
+	marker, err := d.deliverNow(t.Context(), &wire.Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], Signed: raw}, "", modelGroups[3])
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.public(0, &MarkerAddress, marker)
+	c.public(0, &wire.MarkerAddress, marker)
 	written := c.commit(c.all()...)
 	c.change(c.nodes, "D", adding("B", contract))
 	c.wantValue(contract, 0, 5, b, d)
@@ -346,7 +350,7 @@ func TestFinalGroupKeepsItsChainIDAndLogIndexesThroughChanges(t *testing.T) {
 	if chain, err := d.ChainOf(g); err != nil || !chain.IsOrdered(written) {
 		t.Error(chain, err)
 	}
-	if err := b.Judge(written, Scope{Addresses: []common.Address{contract}, ReadsState: true}); ReasonOf(err) != ReasonNoHistory {
+	if err := b.Judge(written, ledger.Scope{Addresses: []common.Address{contract}, ReadsState: true}); ledger.ReasonOf(err) != ledger.ReasonNoHistory {
 		t.Error(err)
 	}
 }
@@ -380,7 +384,7 @@ func TestHandedOverStateOutlastsALaterVoid(t *testing.T) {
 	var lost []string
 	c.edit("A", func(m *fakeManager) { lost = slices.Collect(maps.Keys(m.payloads)) })
 	marker := c.set(a, 0, contract, 1, 11, ab...)
-	c.edit("A", func(m *fakeManager) { lost = without(slices.Collect(maps.Keys(m.payloads)), lost...) })
+	c.edit("A", func(m *fakeManager) { lost = wire.Without(slices.Collect(maps.Keys(m.payloads)), lost...) })
 	c.commit(a, b, d)
 	c.change(map[string]*Node{"A": a, "B": b, "D": d}, "A", adding("D", contract))
 	for _, party := range ab {
@@ -390,7 +394,7 @@ func TestHandedOverStateOutlastsALaterVoid(t *testing.T) {
 	c.commit(a, b)
 	c.void(a, b)
 	c.untilFree(a, b, d)
-	c.wantReceipt(marker, reasonVoided, a, b)
+	c.wantReceipt(marker, ledger.ReasonVoided, a, b)
 	c.wantValue(contract, 1, 11, a, b, d)
 
 	a = c.rebuild("A")
@@ -439,7 +443,7 @@ func TestImportIsFinalAndSurvivesARebuild(t *testing.T) {
 	for _, x := range []*Node{a, b} {
 		c.stageBox(x, contract, 11, ab...)
 	}
-	c.change(c.nodes, "A", ChangeRequest{Contracts: []common.Address{contract}, Import: true})
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Import: true})
 	b = c.restore("B")
 	c.commit(b)
 	c.wantHeld(contract, b)
@@ -457,10 +461,10 @@ func TestNewKeyTakesOverFinalContractsAndTheOldOneCannotVoidThem(t *testing.T) {
 	n.commit(x, b)
 	n.wantValue(contract, 1, 21, x, b)
 
-	n.until("the old key is retired", func() bool { return x.ledger.registry.areRetired([]string{"A"}) })
+	n.until("the old key is retired", func() bool { return x.Ledger.Registry.AreRetired([]string{"A"}) })
 	thief := n.running("A")
 	block := n.commit(thief)
-	thief.publishAlone(t.Context(), x.newMotion(decision{Kind: voidVote, Number: 1, Span: span{1, positionOf(block, 0)}}, ab, []string{"B"}))
+	thief.PublishAlone(t.Context(), x.NewMotion(wire.Decision{Kind: wire.VoidVote, Number: 1, Span: wire.Span{First: 1, Last: wire.PositionOf(block, 0)}}, ab, []string{"B"}))
 	n.commit(x, b)
 	n.wantValue(contract, 1, 21, x, b)
 }
@@ -468,8 +472,8 @@ func TestNewKeyTakesOverFinalContractsAndTheOldOneCannotVoidThem(t *testing.T) {
 func TestNodeIsAskedToVoidInAGroupOfItsFormerKey(t *testing.T) {
 	t.Parallel()
 	n, b, _ := beforeNewKeys(t, "N")
-	hash, secret := make([]byte, tm.HashBytes), b.ledger.registry.standing(partiesHash(ab)).key
-	lost := n.public(1, &MarkerAddress, secret.tagged(hash, markerInput(hash, n.account(1), 0))).Hash()
+	hash, secret := make([]byte, tm.HashBytes), b.Ledger.Registry.Standing(wire.PartiesHash(ab)).Key
+	lost := n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, n.account(1), 0))).Hash()
 	x := n.rotate("A", "N", b)
 	n.commit(x, b)
 	if held := x.Status().Held; len(held) != 1 || !slices.Equal(held[0].Missing, []string{"B", "N"}) {
@@ -477,7 +481,7 @@ func TestNodeIsAskedToVoidInAGroupOfItsFormerKey(t *testing.T) {
 	}
 	n.void(b, x)
 	n.untilFree(x, b)
-	n.wantReceipt(lost, reasonVoided, x, b)
+	n.wantReceipt(lost, ledger.ReasonVoided, x, b)
 }
 
 func TestUntaggedProposalCannotTouchAFinalContract(t *testing.T) {
@@ -489,7 +493,7 @@ func TestUntaggedProposalCannotTouchAFinalContract(t *testing.T) {
 	a, d, contract := c.nodes["A"], c.nodes["D"], c.contracts[1]
 	parties := []string{"A", "B", "D", "X"}
 	before := c.digests(a)[contract]
-	tx, _ := c.force(d, 0, Transaction{Data: ExtensionRequest(contract, "X", c.account(1)), Parties: parties, Version: version1})
+	tx, _ := c.force(d, 0, wire.Transaction{Data: wire.ExtensionRequest(contract, "X", c.account(1)), Parties: parties, Version: wire.Version1})
 	c.commit(a)
 	if c.wantReceipt(tx, "have become final", a); c.digests(a)[contract] != before {
 		t.Error("the contract has changed")
@@ -498,12 +502,12 @@ func TestUntaggedProposalCannotTouchAFinalContract(t *testing.T) {
 
 // Markers and records stay on the chain, so these values must never change.
 func TestTagsAndDecisionsAreStable(t *testing.T) {
-	key, hash := newTagKey([]byte{1}, partiesHash(ab), 1), make([]byte, tm.HashBytes)
-	content := decision{1, [8]byte{2}, 3, 4, span{5, 6}, common.Address{7}, common.Hash{8}, common.Hash{9}, []byte{10}, []byte{11}}
-	state := snapshot{[]common.Address{{1}}, common.Hash{2}, common.Hash{3}, []accountNonce{{common.Address{4}, 5}}, []position{positionOf(6, 7)}, nil}
+	key, hash := wire.NewTagKey([]byte{1}, wire.PartiesHash(ab), 1), make([]byte, tm.HashBytes)
+	content := wire.Decision{Kind: 1, Chain: [8]byte{2}, Block: 3, Number: 4, Span: wire.Span{First: 5, Last: 6}, Proposal: common.Address{7}, Change: common.Hash{8}, Digest: common.Hash{9}, Attachment: []byte{10}, Flags: []byte{11}}
+	state := statedb.Snapshot{Contracts: []common.Address{{1}}, State: common.Hash{2}, Origin: common.Hash{3}, Nonces: []statedb.AccountNonce{{Account: common.Address{4}, Next: 5}}, Markers: []wire.Position{wire.PositionOf(6, 7)}, Parts: nil}
 	got := crypto.Keccak256Hash(
-		key.tagged(hash, markerInput(hash, common.Address{2}, 3)), key.tagged(hash, announcementInput(hash)), announcedName(common.Hash{4}),
-		content.encode(), state.digest().Bytes(),
+		key.Tagged(hash, wire.MarkerInput(hash, common.Address{2}, 3)), key.Tagged(hash, wire.AnnouncementInput(hash)), ledger.AnnouncedName(common.Hash{4}),
+		content.Encode(), state.Digest().Bytes(),
 	)
 	if got != common.HexToHash("0x46f2e1f0a42723a1d382594ca338c7aced11159dc50c483b918efce2476116b2") {
 		t.Error(got)

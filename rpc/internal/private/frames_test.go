@@ -9,6 +9,10 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/evm"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // Slots in which a forwarder keeps the result of its last call.
@@ -51,7 +55,7 @@ func TestCallToContractOfOtherPartiesFails(t *testing.T) {
 		_, proxy := n.private(a, 0, nil, forwarder(op, target), "B", "C")
 		block := n.commit(a, b, c)
 		for _, data := range [][]byte{write(1, 2), nil} {
-			call := Transaction{To: &proxy, Data: data, Gas: 1e6, Parties: abc}
+			call := wire.Transaction{To: &proxy, Data: data, Gas: 1e6, Parties: abc}
 			_, err := a.deliverNow(t.Context(), &call, "", abc)
 			n.wantError(err, target.String(), "is private to A and B: add C")
 			result, err := b.Call(t.Context(), &call, block)
@@ -65,7 +69,7 @@ func TestCallToContractOfOtherPartiesFails(t *testing.T) {
 			if op == vm.STATICCALL {
 				n.wantReceipt(tx, "", a, b, c)
 			} else {
-				n.wantReceipt(tx, target.String()+", "+notShared, a, b, c)
+				n.wantReceipt(tx, target.String()+", "+evm.NotShared, a, b, c)
 			}
 			n.wantValue(proxy, successSlot, 0, a, b, c)
 		}
@@ -106,18 +110,18 @@ func TestContractWithMorePartiesIsReadOnly(t *testing.T) {
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	// All in one block, as a read must not depend on what has been committed.
 	_, shared := n.private(a, 0, nil, box, abc...)
-	n.force(a, 0, Transaction{To: &shared, Data: write(1, 42), Parties: abc})
+	n.force(a, 0, wire.Transaction{To: &shared, Data: write(1, 42), Parties: abc})
 	_, deal := n.private(a, 0, nil, forwarder(vm.CALL, shared), "B")
 	_, proxy := n.private(a, 0, nil, forwarder(vm.DELEGATECALL, shared), "B")
-	read, _ := n.force(a, 0, Transaction{To: &deal, Data: word(1), Parties: ab})
+	read, _ := n.force(a, 0, wire.Transaction{To: &deal, Data: word(1), Parties: ab})
 	n.commit(a, b, c)
 	n.wantReceipt(read, "", a, b)
 	n.wantValue(deal, returnSlot, 42, a, b)
 
 	reason := shared.String() + " is private to A, B and C: a transaction of only A and B can read it, but not change it"
-	_, err := a.deliverNow(t.Context(), &Transaction{To: &deal, Data: write(1, 7), Gas: 1e6}, "", ab)
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{To: &deal, Data: write(1, 7), Gas: 1e6}, "", ab)
 	n.wantError(err, reason)
-	refused, _ := n.force(a, 0, Transaction{To: &deal, Data: write(1, 7), Parties: ab})
+	refused, _ := n.force(a, 0, wire.Transaction{To: &deal, Data: write(1, 7), Parties: ab})
 	n.set(a, 0, proxy, 1, 9, "B")
 	n.commit(a, b, c)
 	n.wantReceipt(refused, reason, a, b)
@@ -129,23 +133,23 @@ func TestContractWithMorePartiesIsReadOnly(t *testing.T) {
 func TestVersion1KeepsItsRules(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
-	n.managers["B"].version = version1
+	n.managers["B"].version = wire.Version1
 	a, b := n.running("A"), n.running("B")
 	_, shared := n.private(a, 0, nil, box, abc...)
 	_, deal := n.private(a, 0, nil, forwarder(vm.CALL, shared), "B")
 	n.commit(a, b)
 	n.set(a, 0, shared, 1, 42, abc...)
-	read, _ := n.force(a, 0, Transaction{To: &deal, Data: word(1), Parties: ab, Version: version1})
+	read, _ := n.force(a, 0, wire.Transaction{To: &deal, Data: word(1), Parties: ab, Version: wire.Version1})
 	n.commit(a, b)
 	n.wantReceipt(read, "", a, b)
 	n.wantValue(deal, successSlot, 1, a, b)
 	n.wantValue(deal, returnSlot, 0, a, b)
 
-	_, err := a.deliverNow(t.Context(), &Transaction{To: &deal, Data: word(1), Gas: 1e6}, "", ab)
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{To: &deal, Data: word(1), Gas: 1e6}, "", ab)
 	n.wantError(err, shared.String(), "needs this release")
-	_, err = a.deliverNow(t.Context(), &Transaction{Data: box, Mandatory: []string{"B"}}, "", ab)
+	_, err = a.deliverNow(t.Context(), &wire.Transaction{Data: box, Mandatory: []string{"B"}}, "", ab)
 	n.wantError(err, "upgrade B")
-	_, err = a.PlanChange(t.Context(), ChangeRequest{Contracts: []common.Address{deal}, Add: []string{"C"}})
+	_, err = a.PlanChange(t.Context(), wire.ChangeRequest{Contracts: []common.Address{deal}, Add: []string{"C"}})
 	n.wantError(err, "upgrade B")
 }
 
@@ -155,15 +159,15 @@ func TestCreate2CollidesWhoeverHasTheChild(t *testing.T) {
 		n := newNetwork(t, "A", "B", "C")
 		nodes := map[string]*Node{"A": n.running("A"), "B": n.running("B"), "C": n.running("C")}
 		a, b, c := nodes["A"], nodes["B"], nodes["C"]
-		for _, change := range []func(factory common.Address) ChangeRequest{
-			func(f common.Address) ChangeRequest { return adding("C", childOf(f)) },
-			func(f common.Address) ChangeRequest { return adding("C", f) },
-			func(f common.Address) ChangeRequest { return removing("B", childOf(f)) },
+		for _, change := range []func(factory common.Address) wire.ChangeRequest{
+			func(f common.Address) wire.ChangeRequest { return adding("C", childOf(f)) },
+			func(f common.Address) wire.ChangeRequest { return adding("C", f) },
+			func(f common.Address) wire.ChangeRequest { return removing("B", childOf(f)) },
 		} {
 			_, contract := n.private(a, 0, nil, factory, "B")
 			child := childOf(contract)
-			n.force(a, 0, Transaction{To: &contract, Parties: ab, Version: created})
-			n.force(a, 0, Transaction{To: &child, Data: write(1, 7), Parties: ab})
+			n.force(a, 0, wire.Transaction{To: &contract, Parties: ab, Version: created})
+			n.force(a, 0, wire.Transaction{To: &child, Data: write(1, 7), Parties: ab})
 			n.commit(a, b, c)
 			n.wantValue(contract, successSlot, 1, a, b)
 			n.change(nodes, "A", change(contract))
@@ -173,7 +177,7 @@ func TestCreate2CollidesWhoeverHasTheChild(t *testing.T) {
 			for _, party := range parties {
 				executors = append(executors, nodes[party])
 			}
-			again, _ := n.force(executors[len(executors)-1], 1, Transaction{To: &contract, Parties: parties})
+			again, _ := n.force(executors[len(executors)-1], 1, wire.Transaction{To: &contract, Parties: parties})
 			n.commit(a, b, c)
 			n.wantReceipt(again, "", executors...)
 			n.wantValue(contract, successSlot, 0, executors...)
@@ -192,16 +196,16 @@ func TestChildOfDestroyedCreatorCollides(t *testing.T) {
 	helper := program.New().Create2(box, 7).Op(vm.POP, vm.CALLER, vm.SELFDESTRUCT).Bytes()
 	_, contract := n.private(a, 0, nil, deploy(program.New().Create2(helper, 1)))
 	child := childOf(crypto.CreateAddress2(contract, [32]byte(word(1)), crypto.Keccak256(helper)))
-	n.force(a, 0, Transaction{To: &contract, Parties: []string{"A"}})
+	n.force(a, 0, wire.Transaction{To: &contract, Parties: []string{"A"}})
 	n.commit(a, b)
-	if !a.isPrivate(child) {
+	if !a.IsPrivate(child) {
 		t.Fatal("the child was not created")
 	}
 	n.change(nodes, "A", adding("B", contract))
 	again, _ := n.private(b, 1, &contract, nil, "A")
 	n.commit(a, b)
 	n.wantReceipt(again, "", a, b)
-	if b.isPrivate(child) {
+	if b.IsPrivate(child) {
 		t.Error("B has created the child again")
 	}
 }
@@ -211,11 +215,11 @@ func TestCallThroughPublicContractSeesAllPrivateContracts(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box, "B")
-	n.force(a, 0, Transaction{To: &contract, Data: write(1, 42), Parties: ab})
+	n.force(a, 0, wire.Transaction{To: &contract, Data: write(1, 42), Parties: ab})
 	multicall := crypto.CreateAddress(n.account(1), 0)
 	n.public(1, nil, deploy(program.New().Mstore(word(1), 0).StaticCall(nil, contract, 0, 32, 32, 32).Return(32, 32)))
 	block := n.commit(a)
-	result, err := a.Call(t.Context(), &Transaction{To: &multicall, Gas: 1e6}, block)
+	result, err := a.Call(t.Context(), &wire.Transaction{To: &multicall, Gas: 1e6}, block)
 	if err != nil || !bytes.Equal(result.Return, word(42)) {
 		t.Errorf("%+v %v", result, err)
 	}
@@ -228,7 +232,7 @@ func TestReachesOthersIgnoresData(t *testing.T) {
 		"005bf4":     true,
 		"5f3b":       true,
 	} {
-		if got := reachesOthers(common.FromHex(code)); got != want {
+		if got := ledger.ReachesOthers(common.FromHex(code)); got != want {
 			t.Errorf("%s: got %v", code, got)
 		}
 	}

@@ -11,6 +11,9 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/params"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testing.T) {
@@ -22,24 +25,24 @@ func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testi
 	largest := program.New().Return(0, params.MaxCodeSizeAmsterdam).Bytes()
 	slotNumber := program.New().Op(vm.SLOTNUM).Bytes()
 	var sent []common.Hash
-	send := func(tx Transaction, reason string) *Receipt {
+	send := func(tx wire.Transaction, reason string) *wire.Receipt {
 		t.Helper()
 		tx.From, tx.Nonce = n.account(0), n.nonces[n.account(0)]
 		payload, err := a.deliverNow(t.Context(), &tx, "", own)
 		if err != nil {
 			t.Fatal(err)
 		}
-		marker := n.public(0, &MarkerAddress, payload).Hash()
+		marker := n.public(0, &wire.MarkerAddress, payload).Hash()
 		n.commit(a)
 		n.wantReceipt(marker, reason, a)
 		sent = append(sent, marker)
 		return n.receipt(a, marker)
 	}
-	signedCreation := func(nonce uint64, code []byte) Transaction {
+	signedCreation := func(nonce uint64, code []byte) wire.Transaction {
 		id := n.founded(own).ChainID
 		tx := &types.DynamicFeeTx{ChainID: id, Nonce: n.founded(own).FirstNonce + nonce, Data: code, Gas: 1 << 40}
 		raw, _ := types.MustSignNewTx(n.keys[3], types.NewLondonSigner(id), tx).MarshalBinary()
-		return Transaction{Signed: raw}
+		return wire.Transaction{Signed: raw}
 	}
 	wantMaxGas := func(want uint64) {
 		t.Helper()
@@ -49,10 +52,10 @@ func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testi
 	}
 
 	wantMaxGas(params.MaxTxGas)
-	contract := *send(Transaction{Data: box, Gas: 1e6}, "").Contract
-	before := send(Transaction{To: &contract, Data: write(1, 1), Gas: 50_000}, "")
-	send(Transaction{Data: box, Gas: params.MaxTxGas + 1}, "gas limit too high")
-	send(Transaction{Data: slotNumber, Gas: 1e6}, "invalid opcode")
+	contract := *send(wire.Transaction{Data: box, Gas: 1e6}, "").Contract
+	before := send(wire.Transaction{To: &contract, Data: write(1, 1), Gas: 50_000}, "")
+	send(wire.Transaction{Data: box, Gas: params.MaxTxGas + 1}, "gas limit too high")
+	send(wire.Transaction{Data: slotNumber, Gas: 1e6}, "invalid opcode")
 	if refused := send(signedCreation(0, largest), "max code size exceeded"); refused.GasUsed != params.MaxTxGas {
 		t.Errorf("a signed transaction had %d gas", refused.GasUsed)
 	}
@@ -61,23 +64,23 @@ func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testi
 		t.Fatal(err)
 	}
 	n.commit(a)
-	wantMaxGas(MaxAmsterdamGas)
-	send(Transaction{To: &contract, Data: write(2, 1), Gas: 50_000}, "out of gas")
-	if after := send(Transaction{To: &contract, Data: write(2, 2), Gas: 1e6}, ""); after.GasUsed < 2*before.GasUsed {
+	wantMaxGas(wire.MaxAmsterdamGas)
+	send(wire.Transaction{To: &contract, Data: write(2, 1), Gas: 50_000}, "out of gas")
+	if after := send(wire.Transaction{To: &contract, Data: write(2, 2), Gas: 1e6}, ""); after.GasUsed < 2*before.GasUsed {
 		t.Errorf("a new slot cost %d before the fork, and %d after it", before.GasUsed, after.GasUsed)
 	}
-	send(Transaction{Data: slotNumber, Gas: 1e6}, "")
-	send(Transaction{Data: largest, Gas: 1 << 40}, "")
-	send(Transaction{Data: program.New().Return(0, params.MaxCodeSizeAmsterdam+1).Bytes(), Gas: 1 << 40}, "max code size exceeded")
+	send(wire.Transaction{Data: slotNumber, Gas: 1e6}, "")
+	send(wire.Transaction{Data: largest, Gas: 1 << 40}, "")
+	send(wire.Transaction{Data: program.New().Return(0, params.MaxCodeSizeAmsterdam+1).Bytes(), Gas: 1 << 40}, "max code size exceeded")
 	send(signedCreation(1, largest), "")
 
 	block := n.commit(a)
-	stale, err := a.machineAt(t.Context(), block)
+	stale, err := a.MachineAt(t.Context(), block)
 	if err != nil {
 		t.Fatal(err)
 	}
-	stale.config = params.MergedTestChainConfig
-	_, _, err = stale.run(t.Context(), nil, &Transaction{}, common.Hash{}, 0)
+	stale.Config = params.MergedTestChainConfig
+	_, _, err = stale.Run(t.Context(), nil, &wire.Transaction{}, common.Hash{}, 0)
 	n.wantError(err, "does not fit its blocks")
 
 	rebuilt := n.running("A")
@@ -96,7 +99,7 @@ func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testi
 }
 
 func TestOperandOfAmsterdamsStackInstructionsIsNoInstruction(t *testing.T) {
-	if !reachesOthers([]byte{byte(vm.DUPN), byte(vm.STOP), byte(vm.CALL)}) {
+	if !ledger.ReachesOthers([]byte{byte(vm.DUPN), byte(vm.STOP), byte(vm.CALL)}) {
 		t.Error("the operand counts as STOP")
 	}
 }

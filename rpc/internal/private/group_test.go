@@ -11,6 +11,10 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // counter counts its calls in slot 0, and stores the chain id of the last one in slot 1.
@@ -18,7 +22,7 @@ var counter = program.New().ReturnViaCodeCopy(
 	program.New().Push(0).Op(vm.SLOAD).Push(1).Op(vm.ADD).Push(0).Op(vm.SSTORE, vm.CHAINID).Push(1).Op(vm.SSTORE).Bytes(),
 ).Bytes()
 
-func (n *network) groupAt(x *Node, parties []string) *Group {
+func (n *network) groupAt(x *Node, parties []string) *statedb.Group {
 	n.Helper()
 	g, err := x.GroupOf(parties, x.Block())
 	if err != nil {
@@ -39,11 +43,11 @@ func (n *network) nextNonce(x *Node, parties []string) uint64 {
 // relay seals a signed transaction with all checks, and publishes its marker.
 func (n *network) relay(x *Node, signed []byte, parties []string) common.Hash {
 	n.Helper()
-	hash, err := x.deliverNow(n.Context(), &Transaction{From: n.account(0), Nonce: n.nonces[n.account(0)], Signed: signed}, "", parties)
+	hash, err := x.deliverNow(n.Context(), &wire.Transaction{From: n.account(0), Nonce: n.nonces[n.account(0)], Signed: signed}, "", parties)
 	if err != nil {
 		n.Fatal(err)
 	}
-	return n.public(0, &MarkerAddress, hash).Hash()
+	return n.public(0, &wire.MarkerAddress, hash).Hash()
 }
 
 // signedCounter creates a counter with the next signed transaction of these parties.
@@ -55,7 +59,7 @@ func (n *network) signedCounter(x *Node, parties []string) (common.Address, []by
 	return crypto.CreateAddress(n.account(3), nonce), raw
 }
 
-func (n *network) wantWarnings(x *Node, request ChangeRequest, keeps bool, texts ...string) {
+func (n *network) wantWarnings(x *Node, request wire.ChangeRequest, keeps bool, texts ...string) {
 	n.Helper()
 	plan, err := x.PlanChange(n.Context(), request)
 	if err != nil {
@@ -76,7 +80,7 @@ func TestGroupKeepsItsChainIDAndNonces(t *testing.T) {
 	n.commit(a, b, c, d)
 	founded := n.founded(ab)
 	contract, creation := n.signedCounter(a, ab)
-	mark := program.New().Sstore(1, verifyMark[:]).Bytes()
+	mark := program.New().Sstore(1, changes.VerifyMark[:]).Bytes()
 	n.private(a, 0, nil, mark, ab...) // contracts of `verify` do not count
 	n.private(a, 0, nil, mark, abc...)
 	n.commit(a, b, c)
@@ -85,8 +89,8 @@ func TestGroupKeepsItsChainIDAndNonces(t *testing.T) {
 	n.wantWarnings(a, adding("C", contract), true)
 	n.change(nodes, "A", adding("C", contract))
 	call := n.relay(c, signedBefore, abc)
-	withOldParties, _ := n.force(a, 0, Transaction{Signed: signedBefore, Parties: ab, Version: version2})
-	replay, _ := n.force(c, 0, Transaction{Signed: creation, Parties: abc})
+	withOldParties, _ := n.force(a, 0, wire.Transaction{Signed: signedBefore, Parties: ab, Version: wire.Version2})
+	replay, _ := n.force(c, 0, wire.Transaction{Signed: creation, Parties: abc})
 	block := n.commit(a, b, c, d)
 	n.wantReceipt(call, "", a, b, c)
 	n.wantReceipt(withOldParties, "not signed for the chain id", a, b)
@@ -95,11 +99,11 @@ func TestGroupKeepsItsChainIDAndNonces(t *testing.T) {
 	if g, err := c.GroupWithChainID(t.Context(), founded.ChainID.Uint64(), block); err != nil || !slices.Equal(g.Parties, abc) {
 		t.Error(g, err)
 	}
-	_, err := a.deliverNow(t.Context(), &Transaction{Data: counter, GroupChain: true, ChainID: founded.ChainID}, "", ab)
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{Data: counter, GroupChain: true, ChainID: founded.ChainID}, "", ab)
 	n.wantError(err, "not the group with chain id")
 
 	// All parties leave, so the new party gets the nonces from them.
-	n.change(nodes, "A", ChangeRequest{Contracts: []common.Address{contract}, Add: []string{"D"}, Remove: abc})
+	n.change(nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Add: []string{"D"}, Remove: abc})
 	own := []string{"D"}
 	if g := n.groupAt(d, own); g.ChainID.Cmp(founded.ChainID) != 0 || n.nextNonce(d, own) != founded.FirstNonce+2 {
 		t.Error(g, n.nextNonce(d, own))
@@ -127,10 +131,10 @@ func TestChangeNamesTheContractsThatGetAnotherChainID(t *testing.T) {
 	// C cannot know that A and B have a contract, so they refuse to take its proposal's word for it.
 	address, _ := n.propose(c, removing("C", first, second))
 	n.commit(a, b, c)
-	_, err := a.deliverNow(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{To: &address, Data: statedb.ExtensionVote(true)}, "", nil)
 	n.wantError(err, other.String()+" would get another chain id")
 
-	n.edit("C", func(m *fakeManager) { m.version = version2 }, a)
+	n.edit("C", func(m *fakeManager) { m.version = wire.Version2 }, a)
 	n.wantWarnings(a, removing("B", first, second), false, "upgrade C first")
 	_, err = a.PlanChange(t.Context(), forced)
 	n.wantError(err, "upgrade C")
@@ -142,12 +146,12 @@ func TestProposalCannotTakeTheChainIDOfAnotherGroup(t *testing.T) {
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	_, contract := n.private(a, 0, nil, box)
 	n.private(b, 1, nil, box, "C")
-	p := &proposal{Contracts: []common.Address{contract}, Before: []string{"A"}, Add: []string{"B"}, Group: partiesHash([]string{"B", "C"})}
-	_, address := n.force(a, 0, Transaction{Data: p.encode(), Parties: ab})
-	inVersion2, _ := n.force(a, 0, Transaction{Data: p.encode(), Parties: ab, Version: version2})
+	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: []string{"A"}, Add: []string{"B"}, Group: wire.PartiesHash([]string{"B", "C"})}
+	_, address := n.force(a, 0, wire.Transaction{Data: p.Encode(), Parties: ab})
+	inVersion2, _ := n.force(a, 0, wire.Transaction{Data: p.Encode(), Parties: ab, Version: wire.Version2})
 	n.commit(a, b, c)
 	n.wantReceipt(inVersion2, "invalid opcode", a, b) // as in the releases that have only that version
-	_, err := b.deliverNow(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
+	_, err := b.deliverNow(t.Context(), &wire.Transaction{To: &address, Data: statedb.ExtensionVote(true)}, "", nil)
 	n.wantError(err, "claims the chain id of B and C")
 }
 
@@ -157,10 +161,10 @@ func TestObjectionBringsTheGroupBack(t *testing.T) {
 	a, b := n.running("A"), n.running("B")
 	n.commit(a, b)
 	contract, _ := n.signedCounter(a, ab)
-	p := &proposal{Contracts: []common.Address{contract}, Before: ab, Leave: []departure{{"B", "", true}}, Group: partiesHash(ab)}
-	_, address := n.force(a, 0, Transaction{Data: p.encode(), Parties: ab})
+	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: ab, Leave: []wire.Departure{{Party: "B", Successor: "", Absent: true}}, Group: wire.PartiesHash(ab)}
+	_, address := n.force(a, 0, wire.Transaction{Data: p.Encode(), Parties: ab})
 	n.commit(a, b)
-	n.vote(b, 1, address, ExtensionVote(false))
+	n.vote(b, 1, address, statedb.ExtensionVote(false))
 	n.commit(a, b)
 	if g := n.groupAt(b, ab); g.ChainID.Cmp(n.founded(ab).ChainID) != 0 || n.nextNonce(b, ab) != g.FirstNonce+1 {
 		t.Error(g)
@@ -214,8 +218,8 @@ func TestRandomChangesKeepGroupsApart(t *testing.T) {
 		} else {
 			count := len(from.contracts) - chance.IntN(min(2, len(from.contracts)))
 			keeps := count == len(from.contracts) && len(to.contracts) == 0
-			request := ChangeRequest{Contracts: from.contracts[:count], Add: without(sets[j], sets[i]...), Remove: without(sets[i], sets[j]...)}
-			if staying := without(sets[i], request.Remove...); len(staying) > 0 {
+			request := wire.ChangeRequest{Contracts: from.contracts[:count], Add: wire.Without(sets[j], sets[i]...), Remove: wire.Without(sets[i], sets[j]...)}
+			if staying := wire.Without(sets[i], request.Remove...); len(staying) > 0 {
 				proposer = staying[0]
 			} else {
 				request.KeepChainID = &keeps
@@ -234,7 +238,7 @@ func TestRandomChangesKeepGroupsApart(t *testing.T) {
 		replays := map[common.Hash]*Node{}
 		for _, parties := range sets {
 			for _, raw := range signed[max(0, len(signed)-3):] {
-				tx, _ := n.force(nodes[parties[0]], 1, Transaction{Signed: raw, Parties: parties, Version: version2})
+				tx, _ := n.force(nodes[parties[0]], 1, wire.Transaction{Signed: raw, Parties: parties, Version: wire.Version2})
 				replays[tx] = nodes[parties[0]]
 			}
 		}

@@ -4,6 +4,10 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // stageBox stages a box in two parts.
@@ -13,11 +17,11 @@ func (n *network) stageBox(x *Node, contract common.Address, value uint64, parti
 		return map[common.Hash]common.Hash{common.BytesToHash(word(slot)): common.BytesToHash(word(value))}
 	}
 	runtime := box[len(box)-len(boxCode):]
-	for _, part := range []ImportPart{
-		{Contract: contract, Account: &ImportAccount{Parties: parties, Code: runtime}, Storage: slot(1, value)},
+	for _, part := range []changes.ImportPart{
+		{Contract: contract, Account: &statedb.ImportAccount{Parties: parties, Code: runtime}, Storage: slot(1, value)},
 		{Contract: contract, Storage: slot(value, 5)},
 	} {
-		if err := x.StageImport([]ImportPart{part}); err != nil {
+		if err := x.StageImport([]changes.ImportPart{part}); err != nil {
 			n.Fatal(err)
 		}
 	}
@@ -29,7 +33,7 @@ func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
 	nodes := n.nodes("A", "B", "C")
 	a, b, c := nodes["A"], nodes["B"], nodes["C"]
 	first, second := common.Address{1}, common.Address{2}
-	request := ChangeRequest{Contracts: []common.Address{first, second}, Import: true}
+	request := wire.ChangeRequest{Contracts: []common.Address{first, second}, Import: true}
 	n.commit(a, b, c)
 	for _, x := range []*Node{a, b} {
 		n.stageBox(x, first, 11, ab...)
@@ -38,11 +42,11 @@ func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
 	n.stageBox(b, second, 23, ab...)
 	address, _ := n.propose(a, request)
 	n.commit(a, b, c)
-	_, err := b.deliverNow(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
+	_, err := b.deliverNow(t.Context(), &wire.Transaction{To: &address, Data: statedb.ExtensionVote(true)}, "", nil)
 	n.wantError(err, "another state of "+second.String()+" than")
 
 	n.stageBox(b, second, 22, ab...)
-	n.vote(b, 1, address, ExtensionVote(true))
+	n.vote(b, 1, address, statedb.ExtensionVote(true))
 	n.commit(a, b, c)
 	n.until("A has the contracts", n.has(a, second))
 	n.until("B has the contracts", n.has(b, second))
@@ -54,7 +58,7 @@ func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
 	n.commit(a, b, c)
 	n.wantValue(first, 2, 12, a, b)
 	n.wantValue(second, 1, 22, a, b)
-	if c.isPrivate(first) {
+	if c.IsPrivate(first) {
 		t.Error("C has the contract")
 	}
 	_, err = a.PlanChange(t.Context(), request)
@@ -78,7 +82,7 @@ func TestSinglePartyImports(t *testing.T) {
 	nodes := n.nodes("A")
 	n.commit(nodes["A"])
 	n.stageBox(nodes["A"], common.Address{1}, 11, "A")
-	n.change(nodes, "A", ChangeRequest{Contracts: []common.Address{{1}}, Import: true})
+	n.change(nodes, "A", wire.ChangeRequest{Contracts: []common.Address{{1}}, Import: true})
 	n.wantValue(common.Address{1}, 1, 11, nodes["A"])
 }
 
@@ -87,16 +91,16 @@ func TestStagedSlotsAreHashedOnce(t *testing.T) {
 	const slots = 3
 	x := newNetwork(t, "A").node("A", t.TempDir())
 	defer x.Close()
-	part := ImportPart{Contract: common.Address{1}, Account: &ImportAccount{Parties: []string{"A"}}, Storage: map[common.Hash]common.Hash{}}
+	part := changes.ImportPart{Contract: common.Address{1}, Account: &statedb.ImportAccount{Parties: []string{"A"}}, Storage: map[common.Hash]common.Hash{}}
 	for slot := range uint64(slots) {
 		part.Storage[common.BytesToHash(word(slot))] = common.Hash{1}
 	}
-	if err := x.StageImport([]ImportPart{part}); err != nil {
+	if err := x.StageImport([]changes.ImportPart{part}); err != nil {
 		t.Fatal(err)
 	}
-	first, _ := x.newImport([]common.Address{part.Contract})
-	x.staged.db.DeleteRange(key(slotKey), upperBound(key(slotKey)), nil) // a second pass would notice this
-	if second, err := x.newImport(first.Contracts); err != nil || second.Imports[0] != first.Imports[0] {
+	first, _ := x.NewImport([]common.Address{part.Contract})
+	x.Staged.Db.DeleteRange(wire.Key(wire.SlotKey), statedb.UpperBound(wire.Key(wire.SlotKey)), nil) // a second pass would notice this
+	if second, err := x.NewImport(first.Contracts); err != nil || second.Imports[0] != first.Imports[0] {
 		t.Error("the slots were read again", err)
 	}
 }

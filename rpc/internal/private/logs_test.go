@@ -9,6 +9,10 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // emitter emits an event whose topic is its input.
@@ -29,15 +33,15 @@ func TestLogsAreFoundByTheIndexAlsoInAnEarlierStore(t *testing.T) {
 	check := func() {
 		t.Helper()
 		for _, tc := range []struct {
-			query  LogQuery
+			query  ledger.LogQuery
 			blocks []uint64
 		}{
-			{LogQuery{To: 5}, []uint64{2, 3, 4, 5}},
-			{LogQuery{To: 5, Addresses: []common.Address{first}}, []uint64{2, 4}},
-			{LogQuery{From: 3, To: 4, Addresses: []common.Address{second, first, second}}, []uint64{3, 4}},
-			{LogQuery{To: 5, Topics: [][]common.Hash{{common.Hash(word(1))}}}, []uint64{4, 5}},
-			{LogQuery{To: 5, Addresses: []common.Address{n.account(0)}}, nil},
-			{LogQuery{To: 5, Limit: 1}, []uint64{2, 3}},
+			{ledger.LogQuery{To: 5}, []uint64{2, 3, 4, 5}},
+			{ledger.LogQuery{To: 5, Addresses: []common.Address{first}}, []uint64{2, 4}},
+			{ledger.LogQuery{From: 3, To: 4, Addresses: []common.Address{second, first, second}}, []uint64{3, 4}},
+			{ledger.LogQuery{To: 5, Topics: [][]common.Hash{{common.Hash(word(1))}}}, []uint64{4, 5}},
+			{ledger.LogQuery{To: 5, Addresses: []common.Address{n.account(0)}}, nil},
+			{ledger.LogQuery{To: 5, Limit: 1}, []uint64{2, 3}},
 		} {
 			logs, err := a.Logs(t.Context(), tc.query)
 			var got []uint64
@@ -48,7 +52,7 @@ func TestLogsAreFoundByTheIndexAlsoInAnEarlierStore(t *testing.T) {
 				t.Errorf("%+v: %v, %v", tc.query, got, err)
 			}
 			// Only the blocks with matches are read.
-			read, _ := blocksWithLogs(a.store.db, tc.query.From, tc.query.To, tc.query.Addresses, tc.query.Topics)
+			read, _ := ledger.BlocksWithLogs(a.Store.Db, tc.query.From, tc.query.To, tc.query.Addresses, tc.query.Topics)
 			if len(tc.query.Addresses)+len(tc.query.Topics) > 0 && !slices.Equal(read, tc.blocks) {
 				t.Errorf("%+v reads %v", tc.query, read)
 			}
@@ -58,7 +62,7 @@ func TestLogsAreFoundByTheIndexAlsoInAnEarlierStore(t *testing.T) {
 	stop()
 
 	a = n.node("A", path)
-	err := errors.Join(a.store.db.DeleteRange(key(logKey), upperBound(key(logKey)), pebble.Sync), a.store.db.Delete(key(indexedKey), pebble.Sync))
+	err := errors.Join(a.Store.Db.DeleteRange(wire.Key(wire.LogKey), statedb.UpperBound(wire.Key(wire.LogKey)), pebble.Sync), a.Store.Db.Delete(wire.Key(wire.IndexedKey), pebble.Sync))
 	if err != nil {
 		t.Fatal(err)
 	}

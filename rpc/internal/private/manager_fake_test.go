@@ -19,6 +19,8 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -110,7 +112,7 @@ func (m *fakeManager) parties(*http.Request) (any, error) {
 	for _, party := range slices.Sorted(maps.Keys(m.network.managers)) {
 		other := m.network.managers[party]
 		members = append(members, tm.Member{
-			Key: party, IsMember: !other.hasLeft, Version: cmp.Or(other.version, version3), Comparison: m.comparisons[party],
+			Key: party, IsMember: !other.hasLeft, Version: cmp.Or(other.version, wire.Version3), Comparison: m.comparisons[party],
 			Account: other.account, Name: other.name,
 		})
 	}
@@ -132,11 +134,11 @@ func (m *fakeManager) send(request *http.Request) (any, error) {
 	var hashes [][]byte
 	for _, payload := range sent.Payloads {
 		hash, stored := sha512.Sum512(payload), &tm.Payload{Payload: payload, Sender: sent.From}
-		var content attachmentPart
+		var content statedb.AttachmentPart
 		json.Unmarshal(payload, &content)
 		isMalformed := func(key string) bool { return len(strings.Fields(key)) != 1 }
-		if content.Version >= version4 && slices.Contains(content.Parties, sent.From) && !slices.ContainsFunc(content.Parties, isMalformed) {
-			stored.Proven, stored.Parties = true, union(content.Parties)
+		if content.Version >= wire.Version4 && slices.Contains(content.Parties, sent.From) && !slices.ContainsFunc(content.Parties, isMalformed) {
+			stored.Proven, stored.Parties = true, wire.Union(content.Parties)
 		}
 		for _, party := range append(sent.To, m.party) {
 			if party == m.party || !slices.Contains(m.withheld, party) && m.network.managers[party] != nil {
@@ -156,7 +158,7 @@ func (m *fakeManager) sendSigned(request *http.Request) (any, error) {
 	if err := json.NewDecoder(request.Body).Decode(&sent); err != nil {
 		return nil, err
 	}
-	stored, parties := m.payloads[string(sent.Hash)], partiesOf(append(sent.To, m.party)...)
+	stored, parties := m.payloads[string(sent.Hash)], wire.PartiesOf(append(sent.To, m.party)...)
 	for _, party := range parties {
 		name := append(slices.Clone(sent.Hash), sent.Transaction...)
 		m.network.managers[party].take(name, &tm.Payload{Payload: stored.Payload, Sender: m.party, Parties: parties, Terms: sent.Terms})
@@ -276,7 +278,7 @@ func (m *fakeManager) find(name []byte) *tm.Payload {
 		return found
 	}
 	for hash, payload := range m.payloads {
-		if payload.Proven && strings.HasPrefix(hash, string(name[:min(len(name), taggedBytes)])) {
+		if payload.Proven && strings.HasPrefix(hash, string(name[:min(len(name), wire.TaggedBytes)])) {
 			return payload
 		}
 	}
@@ -331,7 +333,7 @@ func (m *fakeManager) openRecords(request *http.Request) (any, error) {
 		m.verified++
 	}
 	record := new(tm.Record)
-	if json.Unmarshal(asked.Records[0], record) != nil || !overlaps(record.Parties, m.keys()) {
+	if json.Unmarshal(asked.Records[0], record) != nil || !wire.Overlaps(record.Parties, m.keys()) {
 		record = nil
 	}
 	return map[string]any{"records": []*tm.Record{record}}, nil

@@ -6,13 +6,14 @@ import (
 	"sync"
 	"testing"
 
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
 func TestConcurrentPayloadsReachOnlyTheirOwnParties(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
-	manager := tm.NewClient(n.managers["A"].socket, version3)
+	manager := tm.NewClient(n.managers["A"].socket, wire.Version3)
 	const tooLargeForABatch = 16 << 10
 	var all sync.WaitGroup
 	for i := range 300 {

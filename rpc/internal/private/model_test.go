@@ -15,6 +15,11 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // model is what the private contracts should hold: slots by contract, and the contracts by their parties.
@@ -93,11 +98,11 @@ func (w *world) send() {
 			contract := contracts[w.IntN(len(contracts))]
 			input()
 			code.Call(nil, contract, 0, 0, 64, 0, 0).Op(vm.POP)
-			switch access := accessOf(parties, w.parties[contract]); {
-			case access == writeAccess && w.boxes(contract):
+			switch access := changes.AccessOf(parties, w.parties[contract]); {
+			case access == changes.WriteAccess && w.boxes(contract):
 				set(contract, slot, value)
-			case w.version == version1: // the call does nothing
-			case access == noAccess, access == readAccess && w.boxes(contract):
+			case w.version == wire.Version1: // the call does nothing
+			case access == changes.NoAccess, access == changes.ReadAccess && w.boxes(contract):
 				status = 0
 			}
 		case 8: // reads a public contract
@@ -118,7 +123,7 @@ func (w *world) send() {
 		}
 	}
 	code.ReturnData([]byte{byte(vm.STOP)})
-	tx, _ := w.force(w.nodes[parties[0]], sender, Transaction{Data: code.Bytes(), Parties: parties, Version: w.version})
+	tx, _ := w.force(w.nodes[parties[0]], sender, wire.Transaction{Data: code.Bytes(), Parties: parties, Version: w.version})
 	w.sent[tx] = status
 	if status == 1 {
 		maps.Copy(w.slots, slots)
@@ -166,16 +171,16 @@ func (w *world) check(party string, x *Node) {
 func (n *network) digests(x *Node) map[common.Address]common.Hash {
 	n.Helper()
 	found := map[common.Address]common.Hash{}
-	now, done := x.inspect()
+	now, done := x.Inspect()
 	defer done()
-	block := now.state.block
-	for contract := range now.contracts {
-		value, err := readAt(x.store.db, key(digestKey, contract[:]), block)
-		total, failure := sumAt(x.store.db, contract, block)
+	block := now.State.Block
+	for contract := range now.Contracts {
+		value, err := statedb.ReadAt(x.Store.Db, wire.Key(wire.DigestKey, contract[:]), block)
+		total, failure := statedb.SumAt(x.Store.Db, contract, block)
 		if err != nil || failure != nil {
 			n.Fatal(err, failure)
 		}
-		if found[contract] = common.BytesToHash(value); total.digest(contract) != found[contract] {
+		if found[contract] = common.BytesToHash(value); total.Digest(contract) != found[contract] {
 			n.Errorf("the digest of %v is not that of its state", contract)
 		}
 	}
@@ -184,7 +189,7 @@ func (n *network) digests(x *Node) map[common.Address]common.Hash {
 
 // isComplete tells whether a node has read all that arrived, has run all blocks, and agrees with the others.
 func (n *network) isComplete(x *Node) bool {
-	cursor, err := x.store.cursor() // before the status: an arrival can undo blocks
+	cursor, err := x.Store.Cursor() // before the status: an arrival can undo blocks
 	status := x.Status()
 	if err != nil || cursor == nil || status.Block != status.Head || len(status.Stopped) > 0 {
 		return false
@@ -202,7 +207,7 @@ func TestRandomProgramsMatchModel(t *testing.T) {
 }
 
 func inBothVersions(t *testing.T, test func(t *testing.T, version int)) {
-	for _, version := range []int{version1, version2} {
+	for _, version := range []int{wire.Version1, wire.Version2} {
 		t.Run("version"+strconv.Itoa(version), func(t *testing.T) {
 			t.Parallel()
 			test(t, version)
@@ -229,7 +234,7 @@ func testRandomPrograms(t *testing.T, version int) {
 	}
 	extension := w.ask(w.nodes["A"], 0, contract, "C", 2)
 	w.commit(w.all()...)
-	w.vote(w.nodes["C"], 2, extension, ExtensionVote(true))
+	w.vote(w.nodes["C"], 2, extension, statedb.ExtensionVote(true))
 	for round := range 25 {
 		w.Lock()
 		for _, manager := range w.managers {
@@ -243,7 +248,7 @@ func testRandomPrograms(t *testing.T, version int) {
 			w.send()
 		}
 		if round == 12 {
-			w.vote(w.nodes["B"], 1, extension, ExtensionVote(true))
+			w.vote(w.nodes["B"], 1, extension, statedb.ExtensionVote(true))
 		}
 		if w.commit(); w.IntN(8) == 0 {
 			late()
@@ -284,13 +289,13 @@ func TestKilled(t *testing.T) {
 	t.Parallel()
 	if socket := os.Getenv("EXECUTOR_GETH"); socket != "" {
 		fmt.Println("started")
-		x, err := Open(Settings{Geth: socket, Manager: os.Getenv("EXECUTOR_MANAGER"), Store: os.Getenv("EXECUTOR_STORE")})
+		x, err := Open(ledger.Settings{Geth: socket, Manager: os.Getenv("EXECUTOR_MANAGER"), Store: os.Getenv("EXECUTOR_STORE")})
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Fatal(x.Run(t.Context()))
 	}
-	w := newWorld(t, version3)
+	w := newWorld(t, wire.Version3)
 	store := t.TempDir()
 	for range 8 {
 		process := exec.Command(os.Args[0], "-test.run=^TestKilled$")

@@ -24,15 +24,19 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/version"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
 func TestMain(m *testing.M) {
-	partSize, handoverRetry = 64, 50*time.Millisecond
-	maxUndoneKeys, attachmentPartBytes = 5, 100
-	keeperPoll, turnLength, firstRetry, untaggedQuiet = 20*time.Millisecond, 200*time.Millisecond, 50*time.Millisecond, 50*time.Millisecond
-	repeatInterval = 100 * time.Millisecond
-	maxUnknownContracts, rereadDelay = 5, 50*time.Millisecond
+	statedb.PartSize, statedb.HandoverRetry = 64, 50*time.Millisecond
+	statedb.MaxUndoneKeys, statedb.AttachmentPartBytes = 5, 100
+	changes.KeeperPoll, changes.TurnLength, changes.FirstRetry, ledger.UntaggedQuiet = 20*time.Millisecond, 200*time.Millisecond, 50*time.Millisecond, 50*time.Millisecond
+	changes.RepeatInterval = 100 * time.Millisecond
+	ledger.MaxUnknownContracts, ledger.RereadDelay = 5, 50*time.Millisecond
 	rpctest.RunMany(m)
 }
 
@@ -98,7 +102,7 @@ func (n *network) setRecoveryWait(wait time.Duration) { n.recoveryWait.Store(int
 // upgrade makes all parties declare the latest version.
 func (n *network) upgrade(executors ...*Node) *network {
 	for party := range n.managers {
-		n.edit(party, func(m *fakeManager) { m.version = latestVersion }, executors...)
+		n.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, executors...)
 	}
 	return n
 }
@@ -108,7 +112,7 @@ func (n *network) publishRecord(_ context.Context, data []byte, _ common.Address
 	n.mining.Lock()
 	defer n.mining.Unlock()
 	tx := types.MustSignNewTx(n.keys[4], types.LatestSigner(n.config), &types.DynamicFeeTx{
-		ChainID: n.config.ChainID, Nonce: n.published, To: &MarkerAddress, Data: data, Gas: 500_000,
+		ChainID: n.config.ChainID, Nonce: n.published, To: &wire.MarkerAddress, Data: data, Gas: 500_000,
 		GasFeeCap: big.NewInt(1e11), GasTipCap: big.NewInt(2e9),
 	})
 	n.published++
@@ -117,7 +121,7 @@ func (n *network) publishRecord(_ context.Context, data []byte, _ common.Address
 }
 
 // deliverNow delivers a transaction that has its nonce, and returns the data of its marker.
-func (x *Node) deliverNow(ctx context.Context, t *Transaction, from string, to []string) ([]byte, error) {
+func (x *Node) deliverNow(ctx context.Context, t *wire.Transaction, from string, to []string) ([]byte, error) {
 	t.HasNonce = true
 	markerFor, err := x.Prepare(ctx, t, from, to)
 	if err != nil {
@@ -127,11 +131,11 @@ func (x *Node) deliverNow(ctx context.Context, t *Transaction, from string, to [
 }
 
 // enter passes the gate, which waits only for a node that is syncing.
-func (x *Node) enter(block uint64, scope Scope) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), x.ledger.recoveryWait())
+func (x *Node) enter(block uint64, scope ledger.Scope) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), x.Ledger.RecoveryWait())
 	defer cancel()
-	x.await(ctx, func() bool { err = x.Judge(block, scope); return ReasonOf(err) != ReasonSyncing })
-	if err == ErrPublic {
+	x.Await(ctx, func() bool { err = x.Judge(block, scope); return ledger.ReasonOf(err) != ledger.ReasonSyncing })
+	if err == ledger.ErrPublic {
 		return nil
 	}
 	return err
@@ -139,25 +143,25 @@ func (x *Node) enter(block uint64, scope Scope) (err error) {
 
 // servedStorage reads a slot through the gate.
 func (x *Node) servedStorage(a common.Address, slot common.Hash, block uint64) (common.Hash, error) {
-	if err := x.enter(block, Scope{Addresses: []common.Address{a}}); err != nil {
+	if err := x.enter(block, ledger.Scope{Addresses: []common.Address{a}}); err != nil {
 		return common.Hash{}, err
 	}
 	return x.Storage(a, slot, block)
 }
 
 // servedReceipt reads a receipt through the gate.
-func (x *Node) servedReceipt(tx common.Hash) (*Receipt, error) {
+func (x *Node) servedReceipt(tx common.Hash) (*wire.Receipt, error) {
 	var public *types.Receipt
 	var err error
 	// geth indexes a block's transactions a moment after the block, and returns an error until then.
-	if !rpctest.Eventually(func() bool { err = x.chain.geth.Call(&public, "eth_getTransactionReceipt", tx); return err == nil }) {
+	if !rpctest.Eventually(func() bool { err = x.Chain.Geth.Call(&public, "eth_getTransactionReceipt", tx); return err == nil }) {
 		return nil, err
 	}
 	if public == nil {
 		return nil, nil
 	}
 	block := public.BlockNumber.Uint64()
-	if err := x.enter(block, Scope{Transaction: &tx}); err != nil {
+	if err := x.enter(block, ledger.Scope{Transaction: &tx}); err != nil {
 		return nil, err
 	}
 	return x.Receipt(tx, block)
@@ -207,28 +211,28 @@ func (n *network) public(i int, to *common.Address, data []byte) *types.Transact
 // private delivers a transaction at a node and publishes its marker.
 func (n *network) private(x *Node, i int, to *common.Address, data []byte, parties ...string) (common.Hash, common.Address) {
 	n.Helper()
-	t := &Transaction{From: n.account(i), Nonce: n.nonces[n.account(i)], To: to, Data: data, Gas: 5_000_000}
+	t := &wire.Transaction{From: n.account(i), Nonce: n.nonces[n.account(i)], To: to, Data: data, Gas: 5_000_000}
 	hash, err := x.deliverNow(context.Background(), t, "", parties)
 	if err != nil {
 		n.Fatal(err)
 	}
-	return n.public(i, &MarkerAddress, hash).Hash(), crypto.CreateAddress(t.From, t.Nonce)
+	return n.public(i, &wire.MarkerAddress, hash).Hash(), crypto.CreateAddress(t.From, t.Nonce)
 }
 
 // force sends a transaction of the given version without the sender's checks.
-func (n *network) force(x *Node, i int, t Transaction) (common.Hash, common.Address) {
+func (n *network) force(x *Node, i int, t wire.Transaction) (common.Hash, common.Address) {
 	n.Helper()
-	t.From, t.Nonce, t.Gas, t.Version = n.account(i), n.nonces[n.account(i)], 5_000_000, cmp.Or(t.Version, version3)
+	t.From, t.Nonce, t.Gas, t.Version = n.account(i), n.nonces[n.account(i)], 5_000_000, cmp.Or(t.Version, wire.Version3)
 	identity, err := x.Manager.Identity(n.Context())
 	if err != nil {
 		n.Fatal(err)
 	}
-	text, _ := t.encode()
-	hash, err := x.Manager.Send(n.Context(), text, identity.Keys[0], without(t.Parties, identity.Keys[0]), false)
+	text, _ := t.Encode()
+	hash, err := x.Manager.Send(n.Context(), text, identity.Keys[0], wire.Without(t.Parties, identity.Keys[0]), false)
 	if err != nil {
 		n.Fatal(err)
 	}
-	return n.public(i, &MarkerAddress, hash).Hash(), crypto.CreateAddress(t.From, t.Nonce)
+	return n.public(i, &wire.MarkerAddress, hash).Hash(), crypto.CreateAddress(t.From, t.Nonce)
 }
 
 // edit changes a party's transaction manager, and has the executors notice it.
@@ -281,11 +285,11 @@ func (n *network) wantValue(contract common.Address, slot, want uint64, executor
 // node opens the executor of a party.
 func (n *network) node(party, store string) *Node {
 	n.Helper()
-	x, err := Open(Settings{Geth: n.geth, Manager: n.managers[party].socket, Store: store, Publish: n.publishRecord})
+	x, err := Open(ledger.Settings{Geth: n.geth, Manager: n.managers[party].socket, Store: store, Publish: n.publishRecord})
 	if err != nil {
 		n.Fatal(err)
 	}
-	x.ledger.recoveryWait = func() time.Duration { return time.Duration(n.recoveryWait.Load()) }
+	x.Ledger.RecoveryWait = func() time.Duration { return time.Duration(n.recoveryWait.Load()) }
 	return x
 }
 
@@ -308,8 +312,8 @@ func (n *network) start(x *Node) (stop func()) {
 	})
 	n.Cleanup(stop)
 	n.until("the executor has started", func() bool { // it refuses to send until then
-		cursor, _ := x.store.cursor()
-		return x.ChainConfig() != nil && x.chain.genesis.Load() != nil && cursor != nil
+		cursor, _ := x.Store.Cursor()
+		return x.ChainConfig() != nil && x.Chain.Genesis.Load() != nil && cursor != nil
 	})
 	return stop
 }
@@ -346,7 +350,7 @@ func (n *network) wait(x *Node, block uint64) {
 	}
 }
 
-func (n *network) receipt(x *Node, tx common.Hash) *Receipt {
+func (n *network) receipt(x *Node, tx common.Hash) *wire.Receipt {
 	n.Helper()
 	receipt, err := x.servedReceipt(tx)
 	if err != nil || receipt == nil {

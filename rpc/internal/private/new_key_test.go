@@ -6,6 +6,10 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // rotate gives a party's payloads and key to the manager of its new key, and returns a node that runs them from the start.
@@ -30,19 +34,19 @@ func TestNewKeyKeepsContractsHistoryAndChainID(t *testing.T) {
 	founded := n.groupAt(b, ab).ChainID
 
 	x := n.rotate("A", "N", b)
-	for _, transaction := range []*Transaction{{To: &alone}, {Data: box}} {
+	for _, transaction := range []*wire.Transaction{{To: &alone}, {Data: box}} {
 		_, err := x.deliverNow(t.Context(), transaction, "A", nil)
 		n.wantError(err, "a former key of this node")
 	}
 	proposal, plan := n.propose(x, replacing("A", "N", shared))
 	n.commit(x, b)
-	n.vote(x, 0, proposal, ExtensionVote(true))
+	n.vote(x, 0, proposal, statedb.ExtensionVote(true))
 	n.private(b, 1, nil, box, "N") // a contract that is created meanwhile must not hold up the change
 	n.commit(x, b)
 	if missing := n.changeAt(b, proposal).Missing; !slices.Equal(missing, []string{"B"}) || slices.Contains(plan.Voters, "A") {
 		t.Fatal(missing, plan.Voters)
 	}
-	n.vote(b, 1, proposal, ExtensionVote(true))
+	n.vote(b, 1, proposal, statedb.ExtensionVote(true))
 	n.commit(x, b)
 	n.change(map[string]*Node{"N": x, "A": x}, "A", replacing("A", "N", alone))
 	n.set(x, 0, shared, 1, 21, "B")
@@ -55,12 +59,12 @@ func TestNewKeyKeepsContractsHistoryAndChainID(t *testing.T) {
 	n.wantValue(alone, 1, 22, rebuilt, x)
 	n.agree(shared, rebuilt, b)
 	for _, node := range []*Node{x, rebuilt} {
-		n.wantContract(node, alone, ContractActive, "N")
-		then, done, err := node.at(written)
+		n.wantContract(node, alone, changes.ContractActive, "N")
+		then, done, err := node.At(written)
 		if err != nil {
 			t.Fatal(err)
 		}
-		value, err := then.slot(shared, common.Hash{31: 1})
+		value, err := then.Slot(shared, common.Hash{31: 1})
 		done()
 		if id := n.groupAt(node, []string{"B", "N"}).ChainID; err != nil || value != (common.Hash{31: 11}) || id.Cmp(founded) != 0 {
 			t.Error(value, id, err)

@@ -5,39 +5,42 @@ import (
 	"errors"
 	"sync"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/evm"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // Node connects the parts that make up a node's private transactions.
 type Node struct {
-	*ledger
-	*chain
-	*Executor
-	*Reader
+	*ledger.Ledger
+	*evm.Chain
+	*ledger.Executor
+	*ledger.Reader
 	*Sender
-	*Changes
-	*Keeper
+	*changes.Changes
+	*changes.Keeper
 	Manager *tm.Client
 
-	*agreement
+	*ledger.Agreement
 }
 
 // Open opens the store, and connects to geth. The node's transaction manager may still be starting.
-func Open(settings Settings) (*Node, error) {
-	x, err := openExecutor(settings)
+func Open(settings ledger.Settings) (*Node, error) {
+	x, err := ledger.Open(settings)
 	if err != nil {
 		return nil, err
 	}
-	keeper := newKeeper(x, settings)
+	keeper := changes.NewKeeper(x, settings)
 	sender := &Sender{
-		ledger: x.ledger, chain: x.chain, manager: x.manager, agreement: x.agreement, changes: keeper.changes, keeper: keeper, always: settings.Always,
+		Ledger: x.Ledger, chain: x.Chain, manager: x.Manager, agreement: x.Agreement, changes: keeper.Changes, keeper: keeper, always: settings.Always,
 	}
-	return &Node{x.ledger, x.chain, x, newReader(x), sender, keeper.changes, keeper, x.manager, x.agreement}, nil
+	return &Node{x.Ledger, x.Chain, x, ledger.NewReader(x), sender, keeper.Changes, keeper, x.Manager, x.Agreement}, nil
 }
 
 // Status returns the node's progress and problems.
 func (n *Node) Status() Status {
-	status := Status{Progress: n.progress(), Held: n.describeHolds(), NotFinal: n.describeNotFinal(), Lacking: []Lacking{}, Failing: n.failing()}
+	status := Status{Progress: n.Progress(), Held: n.DescribeHolds(), NotFinal: n.DescribeNotFinal(), Lacking: []Lacking{}, Failing: n.Failing()}
 	for _, m := range n.Manager.LastIdentity().Members {
 		if m.IsMember && m.Lacks > 0 {
 			status.Lacking = append(status.Lacking, Lacking{m.Key, n.Manager.Names(m.Key)[0], m.Lacks, int64(m.LacksSince)})
@@ -52,13 +55,30 @@ func (n *Node) Run(ctx context.Context) error {
 	defer others.Wait() // they use the store, too
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	return n.follow(ctx, func() {
-		others.Go(func() { n.agreement.run(ctx) })
-		others.Go(func() { n.keep(ctx) })
+	return n.Follow(ctx, func() {
+		others.Go(func() { n.Agreement.Run(ctx) })
+		others.Go(func() { n.Keep(ctx) })
 	})
 }
 
 // Close closes the store. Run must have returned.
 func (n *Node) Close() error {
-	return errors.Join(n.closeStaging(), n.Executor.stop())
+	return errors.Join(n.CloseStaging(), n.Executor.Stop())
+}
+
+// Status is the state of a node.
+type Status struct {
+	ledger.Progress
+	Held     []changes.Hold     `json:"held"`
+	NotFinal []changes.NotFinal `json:"notFinal"`
+	Lacking  []Lacking          `json:"lacking"`
+	Failing  []string           `json:"failing"` // changes of parties and votes that keep failing
+}
+
+// Lacking is a member that has not confirmed some of this node's payloads.
+type Lacking struct {
+	Party    string `json:"party"`
+	Name     string `json:"name"`
+	Payloads int    `json:"payloads"`
+	Since    int64  `json:"since"`
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 func TestCallWithOverrides(t *testing.T) {
@@ -23,16 +25,16 @@ func TestCallWithOverrides(t *testing.T) {
 		Call(nil, contract, 0, 0, 32, 0, 32).Return(0, 32).Bytes())
 	for _, tc := range []struct {
 		to         common.Address
-		overrides  Overrides
+		overrides  wire.Overrides
 		slot, want uint64
 	}{
-		{contract, Overrides{contract: {StateDiff: one}}, 2, 22},
-		{contract, Overrides{contract: {StateDiff: one}}, 1, 11},
-		{contract, Overrides{contract: {State: one}}, 1, 0},
-		{helper, Overrides{helper: {Code: &reader}}, 1, 11},
+		{contract, wire.Overrides{contract: {StateDiff: one}}, 2, 22},
+		{contract, wire.Overrides{contract: {StateDiff: one}}, 1, 11},
+		{contract, wire.Overrides{contract: {State: one}}, 1, 0},
+		{helper, wire.Overrides{helper: {Code: &reader}}, 1, 11},
 		{contract, nil, 2, 0},
 	} {
-		call := &Transaction{To: &tc.to, Data: word(tc.slot), Gas: 1e6, Parties: []string{"A"}, Overrides: tc.overrides}
+		call := &wire.Transaction{To: &tc.to, Data: word(tc.slot), Gas: 1e6, Parties: []string{"A"}, Overrides: tc.overrides}
 		if result, err := a.Call(t.Context(), call, block); err != nil || !bytes.Equal(result.Return, word(tc.want)) {
 			t.Errorf("%+v: %+v, %v", tc, result, err)
 		}

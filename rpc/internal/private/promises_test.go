@@ -13,33 +13,38 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/evm"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // Cases for the four rules that the generated lives reach too rarely, or whose outcome they do not check.
 
 // signedBy publishes a record with some signatures.
-func (n *network) signedBy(m *motion, signers ...string) {
+func (n *network) signedBy(m *wire.Motion, signers ...string) {
 	n.Helper()
-	data, _ := json.Marshal(tm.Record{Content: m.Decision.encode(), Parties: m.Parties, Signers: signers, Secret: []byte{1}})
+	data, _ := json.Marshal(tm.Record{Content: m.Decision.Encode(), Parties: m.Parties, Signers: signers, Secret: []byte{1}})
 	if _, err := n.publishRecord(n.Context(), data, common.Address{}); err != nil {
 		n.Fatal(err)
 	}
 }
 
 // removal returns a change that says that some parties are absent and leave. It needs none of their signatures.
-func removal(x *Node, parties, absent, after []string, attachment []byte) *motion {
+func removal(x *Node, parties, absent, after []string, attachment []byte) *wire.Motion {
 	id := crypto.Keccak256Hash(attachment)
-	m := x.newMotion(decision{Kind: applyVote, Block: x.Block(), Proposal: common.Address(id[:]), Change: id, Attachment: attachment}, parties, absent)
-	m.setFlag(flagBefore, parties)
-	m.setFlag(flagAfter, after)
+	m := x.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: x.Block(), Proposal: common.Address(id[:]), Change: id, Attachment: attachment}, parties, absent)
+	m.SetFlag(wire.FlagBefore, parties)
+	m.SetFlag(wire.FlagAfter, after)
 	return m
 }
 
 // holdByMarker has D send a tagged marker without a payload.
 func (c *consortium) holdByMarker(parties []string) common.Hash {
-	hash, secret := make([]byte, tm.HashBytes), c.nodes["D"].ledger.registry.standing(partiesHash(parties)).key
-	return c.public(1, &MarkerAddress, secret.tagged(hash, markerInput(hash, c.account(1), c.nonces[c.account(1)]))).Hash()
+	hash, secret := make([]byte, tm.HashBytes), c.nodes["D"].Ledger.Registry.Standing(wire.PartiesHash(parties)).Key
+	return c.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, c.account(1), c.nonces[c.account(1)]))).Hash()
 }
 
 func (n *network) untilChange(x *Node, address common.Address, state string) {
@@ -52,7 +57,7 @@ func (n *network) answer(x *Node, address common.Address, accepts bool) {
 	if hash, err := x.AnswerNotice(n.Context(), address, accepts); hash == nil || err != nil {
 		n.Fatal(hash, err)
 	}
-	n.untilChange(x, address, map[bool]string{true: ChangeDone, false: ChangeDeclined}[accepts])
+	n.untilChange(x, address, map[bool]string{true: ledger.ChangeDone, false: ledger.ChangeDeclined}[accepts])
 	n.commit(x)
 }
 
@@ -69,7 +74,7 @@ func (c *consortium) removedWhileDenied() (change common.Address) {
 	c.deliver("A", "D")
 	c.deliver("B", "D")
 	changes, err := d.PartyChanges()
-	if err != nil || len(changes) != 1 || !changes[0].IsNotice || changes[0].State != ChangeOpen {
+	if err != nil || len(changes) != 1 || !changes[0].IsNotice || changes[0].State != ledger.ChangeOpen {
 		c.Fatal(changes, err)
 	}
 	return changes[0].Address
@@ -79,18 +84,18 @@ func TestAbsentPartyGetsANoticeAndItsOperatorDecides(t *testing.T) {
 	t.Parallel()
 	c, a, _, d := finalBoxes(t)
 	contract, change := c.contracts[1], c.removedWhileDenied()
-	c.wantContract(d, contract, ContractActive, abd...)
-	_, err := d.deliverNow(t.Context(), &Transaction{To: &contract, Data: write(0, 1)}, "", abd)
+	c.wantContract(d, contract, changes.ContractActive, abd...)
+	_, err := d.deliverNow(t.Context(), &wire.Transaction{To: &contract, Data: write(0, 1)}, "", abd)
 	c.wantError(err, "approve or decline the change")
 
 	c.answer(d, change, true)
-	c.wantContract(d, contract, ContractLeft, ab...)
+	c.wantContract(d, contract, changes.ContractLeft, ab...)
 	c.answer(d, change, false)
-	c.wantContract(d, contract, ContractActive, abd...)
-	c.wantContract(a, contract, ContractActive, ab...)
+	c.wantContract(d, contract, changes.ContractActive, abd...)
+	c.wantContract(a, contract, changes.ContractActive, ab...)
 	c.answer(d, change, true)
 	c.untilFree(c.rebuild("D"))
-	c.wantContract(c.nodes["D"], contract, ContractLeft, ab...)
+	c.wantContract(c.nodes["D"], contract, changes.ContractLeft, ab...)
 	c.change(c.nodes, "A", adding("D", contract))
 	c.agree(contract, a, c.nodes["D"])
 }
@@ -101,13 +106,13 @@ func TestTransactionForTheNewChainIDWaitsForTheAnswerToTheNotice(t *testing.T) {
 	change := c.removedWhileDenied()
 	g := c.groupAt(a, abd)
 	raw, _ := c.signWith(g.ChainID, g.FirstNonce, nil, box)
-	marker, err := a.deliverNow(t.Context(), &Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], Signed: raw}, "", abd)
+	marker, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], Signed: raw}, "", abd)
 	if err != nil {
 		t.Fatal(err)
 	}
-	tx := c.public(0, &MarkerAddress, marker).Hash()
+	tx := c.public(0, &wire.MarkerAddress, marker).Hash()
 	c.commit(a, d)
-	if held := d.Status().Held; len(held) != 1 || held[0].Cause != CauseNotice || held[0].CanVoid {
+	if held := d.Status().Held; len(held) != 1 || held[0].Cause != statedb.CauseNotice || held[0].CanVoid {
 		t.Fatal(held)
 	}
 	c.answer(d, change, true)
@@ -119,10 +124,10 @@ func TestRemovalCannotBeAcceptedAfterTheContractWasUsed(t *testing.T) {
 	t.Parallel()
 	c, a, b, d := finalBoxes(t)
 	contract, address := c.contracts[1], common.Address{7}
-	p := &proposal{Contracts: []common.Address{contract}, Before: abd, Leave: []departure{{"A", "", true}, {"B", "", true}}, isTagged: true}
-	name, _ := attach(t.Context(), d.Manager, abd, p.encode())
+	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: abd, Leave: []wire.Departure{{Party: "A", Successor: "", Absent: true}, {Party: "B", Successor: "", Absent: true}}, IsTagged: true}
+	name, _ := statedb.Attach(t.Context(), d.Manager, abd, p.Encode())
 	m := removal(d, abd, ab, []string{"D"}, name)
-	m.Decision.Proposal, m.Decision.Change = address, decodeProposal(p.encode(), nil).id(address)
+	m.Decision.Proposal, m.Decision.Change = address, wire.DecodeProposal(p.Encode(), nil).ID(address)
 	c.signedBy(m, "D")
 	c.commit(a, b)
 	c.answer(b, address, false)
@@ -138,21 +143,21 @@ func TestNodeKeepsNoRecordOfAStrangerAndFewOfAParty(t *testing.T) {
 	c, a, _, d := finalBoxes(t)
 	stored := func() (count int) {
 		c.commit(a)
-		each(a.store.db, key(decisionKey), nil, func(_, _ []byte) (bool, error) { count++; return true, nil })
+		statedb.Each(a.Store.Db, wire.Key(wire.DecisionKey), nil, func(_, _ []byte) (bool, error) { count++; return true, nil })
 		return count
 	}
 	before := stored()
-	for i := range maxNotices + 5 {
+	for i := range statedb.MaxNotices + 5 {
 		attachment := fmt.Appendf(nil, "%032d", i)
 		c.signedBy(removal(a, []string{"A", "Z"}, []string{"A"}, []string{"Z"}, attachment), "Z")
 		c.signedBy(removal(d, abd, ab, []string{"D"}, attachment), "D")
 	}
-	if kept := stored() - before; kept != maxNotices || len(a.Status().Held) > 0 {
+	if kept := stored() - before; kept != statedb.MaxNotices || len(a.Status().Held) > 0 {
 		t.Error(kept, a.Status().Held)
 	}
 	c.edit("A", func(m *fakeManager) {
-		if m.verified != before+maxNotices {
-			t.Errorf("%d records were verified, and %d kept", m.verified, before+maxNotices)
+		if m.verified != before+statedb.MaxNotices {
+			t.Errorf("%d records were verified, and %d kept", m.verified, before+statedb.MaxNotices)
 		}
 	})
 }
@@ -163,10 +168,10 @@ func TestVotesFromBeforeARestoreDoNotCount(t *testing.T) {
 	contract, saved := c.contracts[1], c.commit(c.all()...)
 	c.withheldWrite(contract)
 	c.commit(c.all()...)
-	offer, _ := a.offer(partiesHash(abd))
+	offer, _ := a.Offer(wire.PartiesHash(abd))
 	var votes [][]byte
 	for _, x := range []*Node{a, b} {
-		hash, err := x.Void(t.Context(), offer.id, true)
+		hash, err := x.Void(t.Context(), offer.ID, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -184,7 +189,7 @@ func TestVotesFromBeforeARestoreDoNotCount(t *testing.T) {
 		c.publishRecord(t.Context(), data, common.Address{})
 	}
 	offer.Decision.Number = 1
-	c.nodes["D"].publishAlone(t.Context(), offer.motion)
+	c.nodes["D"].PublishAlone(t.Context(), offer.Motion)
 	c.untilFree(a, b)
 	c.wantReceipt(paid, "", a, b)
 }
@@ -194,12 +199,12 @@ func TestVoidEndsWithTheChainThatHadItsVote(t *testing.T) {
 	c, _, _, _ := finalBoxes(t)
 	marker := c.withheldWrite(c.contracts[1])
 	saved := c.commit(c.all()...)
-	offer, _ := c.nodes["A"].offer(partiesHash(abd))
+	offer, _ := c.nodes["A"].Offer(wire.PartiesHash(abd))
 	c.void(c.nodes["A"], c.nodes["B"])
 	offer.Decision.Number = 1
-	c.nodes["D"].publishAlone(t.Context(), offer.motion)
+	c.nodes["D"].PublishAlone(t.Context(), offer.Motion)
 	c.untilFree(c.nodes["A"], c.nodes["B"])
-	c.wantReceipt(marker, reasonVoided, c.nodes["A"], c.nodes["B"])
+	c.wantReceipt(marker, ledger.ReasonVoided, c.nodes["A"], c.nodes["B"])
 	c.goBack(saved)
 	c.deliver("D", "A")
 	c.deliver("D", "B")
@@ -215,7 +220,7 @@ func TestStoredTransactionCanBeSentAgainAfterARestore(t *testing.T) {
 	saved := c.commit(c.all()...)
 	tx := c.stored("B", &contract, write(0, 80))
 	send := func() {
-		if err := c.nodes["B"].DeliverStored(t.Context(), tx, &Transaction{Data: write(0, 80)}, "", ab); err != nil {
+		if err := c.nodes["B"].DeliverStored(t.Context(), tx, &wire.Transaction{Data: write(0, 80)}, "", ab); err != nil {
 			t.Fatal(err)
 		}
 		c.publish(tx)
@@ -260,7 +265,7 @@ func TestOneVoteFreesAllGroupsWhileTheCheatGoesOn(t *testing.T) {
 	a = c.rebuild("A")
 	c.untilFree(a)
 	c.wantReceipt(honest, "", a, b)
-	c.wantReceipt(later, reasonVoided, a, b)
+	c.wantReceipt(later, ledger.ReasonVoided, a, b)
 	c.wantValue(c.contracts[1], 0, 0, a, b)
 	c.wantValue(c.contracts[1], 1, 2, a, b)
 }
@@ -276,7 +281,7 @@ func TestPartyThatWasDeniedJoinsTheWideVoteLater(t *testing.T) {
 	c.commit(b)
 	c.void(b)
 	c.untilFree(a, b, d)
-	c.wantReceipt(first, reasonVoided, a, b, d)
+	c.wantReceipt(first, ledger.ReasonVoided, a, b, d)
 }
 
 func TestVoteIsNarrowWhileAVoterRunsVersion4(t *testing.T) {
@@ -286,9 +291,9 @@ func TestVoteIsNarrowWhileAVoterRunsVersion4(t *testing.T) {
 	c.set(d, 0, c.contracts[1], 1, 1, abd...)
 	c.withheldWrite(c.contracts[1])
 	c.commit(c.all()...)
-	c.edit("B", func(m *fakeManager) { m.version = version4 })
+	c.edit("B", func(m *fakeManager) { m.version = wire.Version4 })
 	c.edit("D", hasLeft, a, b)
-	if offer, _ := a.offer(partiesHash(abd)); offer.isWide || offer.count != 1 {
+	if offer, _ := a.Offer(wire.PartiesHash(abd)); offer.IsWide || offer.Count != 1 {
 		t.Errorf("%+v", offer)
 	}
 }
@@ -306,18 +311,18 @@ func TestNodeThatNobodyAnswersCannotVoid(t *testing.T) {
 }
 
 // changeBehindMarker has all approve a change, and gets D's marker without a payload into the block of its record.
-func (c *consortium) changeBehindMarker(request ChangeRequest, held []string) (change common.Address) {
+func (c *consortium) changeBehindMarker(request wire.ChangeRequest, held []string) (change common.Address) {
 	c.Helper()
 	a := c.nodes["A"]
 	change, _ = c.propose(a, request)
 	c.commit(c.all()...)
-	c.vote(c.nodes["B"], 0, change, ExtensionVote(true))
-	c.vote(c.nodes["D"], 0, change, ExtensionVote(true))
+	c.vote(c.nodes["B"], 0, change, statedb.ExtensionVote(true))
+	c.vote(c.nodes["D"], 0, change, statedb.ExtensionVote(true))
 	c.mining.Lock()
 	c.chain.Commit()
 	c.holdByMarker(held)
 	c.mining.Unlock()
-	c.until("the change is on the chain", func() bool { return len(a.currentHolds()) > 0 })
+	c.until("the change is on the chain", func() bool { return len(a.CurrentHolds()) > 0 })
 	c.commit(c.all()...)
 	return change
 }
@@ -343,7 +348,7 @@ func TestLeavingPartyHoldsOnlyTheContractThatItLeaves(t *testing.T) {
 	c.wantValue(c.contracts[2], 0, 5, a, b)
 	c.wantHeld(moved, a, b)
 	c.void(a, b, d)
-	c.untilChange(a, change, ChangeDone)
+	c.untilChange(a, change, ledger.ChangeDone)
 	c.set(a, 0, moved, 0, 6, "B")
 	c.untilFree(a, b)
 	c.wantValue(moved, 0, 6, a, b)
@@ -355,27 +360,27 @@ func (c *consortium) offerInvented(at common.Address) (change common.Address, ha
 	a, d, ad := c.nodes["A"], c.nodes["D"], []string{"A", "D"}
 	c.private(d, 0, nil, box, "A")
 	c.commit(c.all()...)
-	p := &proposal{Contracts: []common.Address{at}, Before: []string{"D"}, Add: []string{"A"}, isTagged: true}
+	p := &wire.Proposal{Contracts: []common.Address{at}, Before: []string{"D"}, Add: []string{"A"}, IsTagged: true}
 	change = crypto.CreateAddress(c.account(1), 0)
-	text, _ := (&Transaction{Version: version4, From: c.account(1), Data: p.encode(), Parties: ad}).encode()
+	text, _ := (&wire.Transaction{Version: wire.Version4, From: c.account(1), Data: p.Encode(), Parties: ad}).Encode()
 	hash, _ := d.Manager.Send(c.Context(), text, "D", []string{"A"}, true)
-	c.public(1, &MarkerAddress, d.ledger.registry.standing(partiesHash(ad)).key.tagged(hash, markerInput(hash, c.account(1), 0)))
+	c.public(1, &wire.MarkerAddress, d.Ledger.Registry.Standing(wire.PartiesHash(ad)).Key.Tagged(hash, wire.MarkerInput(hash, c.account(1), 0)))
 	c.commit(c.all()...)
-	c.vote(a, 0, change, ExtensionVote(true))
+	c.vote(a, 0, change, statedb.ExtensionVote(true))
 	c.commit(c.all()...)
-	c.until("A waits for the state", func() bool { held := a.Status().Held; return len(held) == 1 && held[0].Cause == CauseState })
+	c.until("A waits for the state", func() bool { held := a.Status().Held; return len(held) == 1 && held[0].Cause == statedb.CauseState })
 	return change, func() error {
-		p = a.proposalAt(&change)
-		h, state := &handover{proposal: p, address: change}, newState(d.store.db, 0)
-		state.addPart(&statePart{Contract: at, Nonce: 1, Code: []byte{0}}, partiesHash(ad))
-		s := &snapshot{State: (&takeover{handover: *h}).digestOf(state)}
-		m := d.newMotion(decision{Kind: handedOver, Block: d.Block(), Change: p.id(change), Digest: s.digest()}, ad, nil)
-		d.nameBlock(c.Context(), m)
-		s.attachTo(c.Context(), d.Manager, m, h, state)
-		_, err := d.ask(c.Context(), "A", consentMessage{ID: "1", Content: m.Decision.encode(), Parties: ad})
+		p = a.ProposalAt(&change)
+		h, state := &statedb.Handover{Proposal: p, Address: change}, statedb.NewState(d.Store.Db, 0)
+		state.AddPart(&statedb.StatePart{Contract: at, Nonce: 1, Code: []byte{0}}, wire.PartiesHash(ad))
+		s := &statedb.Snapshot{State: (&statedb.Takeover{Handover: *h}).DigestOf(state)}
+		m := d.NewMotion(wire.Decision{Kind: wire.HandedOver, Block: d.Block(), Change: p.ID(change), Digest: s.Digest()}, ad, nil)
+		d.NameBlock(c.Context(), m)
+		s.AttachTo(c.Context(), d.Manager, m, h, state)
+		_, err := d.Ask(c.Context(), "A", changes.ConsentMessage{ID: "1", Content: m.Decision.Encode(), Parties: ad})
 		if err == nil {
 			c.signedBy(m, "A", "D")
-			c.untilChange(a, change, ChangeDone)
+			c.untilChange(a, change, ledger.ChangeDone)
 		}
 		return err
 	}
@@ -412,7 +417,7 @@ func TestNewPartiesEndAChangeWhoseStateCanNeverCome(t *testing.T) {
 	c, a, _, _ := finalBoxes(t)
 	change, _ := c.offerInvented(common.Address{7})
 	c.edit("D", hasLeft, a)
-	c.untilChange(a, change, ChangeVoid)
+	c.untilChange(a, change, ledger.ChangeVoid)
 	if held := a.Status().Held; len(held) > 0 {
 		t.Error(held)
 	}
@@ -436,10 +441,10 @@ func TestPayloadsWithoutTagsEndForGoodAndEarlierOnesStillCount(t *testing.T) {
 	c.createBoxes()
 	a, d, contract := c.nodes["A"], c.nodes["D"], c.contracts[2]
 	c.set(a, 0, contract, 0, 5, "B")
-	message, _ := c.force(c.nodes["C"], 0, Transaction{To: &common.Address{1}, Message: true, Parties: []string{"A", "C"}})
+	message, _ := c.force(c.nodes["C"], 0, wire.Transaction{To: &common.Address{1}, Message: true, Parties: []string{"A", "C"}})
 	var late common.Hash
 	c.edit("D", func(m *fakeManager) { m.isCutOff = true }) // its digest would name the contract
-	c.withholding("D", honestParties, func() { late, _ = c.force(d, 1, Transaction{Data: box, Parties: []string{"A", "D", "Z"}}) })
+	c.withholding("D", honestParties, func() { late, _ = c.force(d, 1, wire.Transaction{Data: box, Parties: []string{"A", "D", "Z"}}) })
 	c.commit(c.all()...)
 	if a.Status().TagsOnly {
 		t.Fatal("no member has upgraded")
@@ -447,7 +452,7 @@ func TestPayloadsWithoutTagsEndForGoodAndEarlierOnesStillCount(t *testing.T) {
 	c.upgrade(c.all()...).awaitTagsOnly(a)
 
 	blocks := a.Blocks(t.Context())
-	c.edit("C", func(m *fakeManager) { m.version = version3 }, a)
+	c.edit("C", func(m *fakeManager) { m.version = wire.Version3 }, a)
 	c.deliver("D", "A")
 	c.untilFree(a)
 	for len(blocks) > 0 {
@@ -462,23 +467,23 @@ func TestPayloadsWithoutTagsEndForGoodAndEarlierOnesStillCount(t *testing.T) {
 	if receipt, err := a.servedReceipt(late); receipt != nil || err != nil {
 		t.Error(receipt, err)
 	}
-	_, err := a.deliverNow(t.Context(), &Transaction{Data: box}, "", []string{"C"})
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{Data: box}, "", []string{"C"})
 	c.wantError(err, "upgrade C")
 }
 
 func TestNewNetworkTakesNoPayloadsWithoutTagsWhateverAMemberClaims(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A", "D")
-	n.managers["A"].version = latestVersion
+	n.managers["A"].version = wire.LatestVersion
 	a := n.node("A", t.TempDir())
-	a.excludesEarlier = func() bool { return true }
+	a.ExcludesEarlier = func() bool { return true }
 	n.start(a)
 	n.commit(a)
 	n.awaitTagsOnly(a)
 }
 
 func TestListWithALineBreakIsNoOtherList(t *testing.T) {
-	if joined := []string{"A\nB", "D"}; partiesHash(joined) == partiesHash(abd) || isSet(joined) || partiesHash([]string{""}) == partiesHash(nil) {
+	if joined := []string{"A\nB", "D"}; wire.PartiesHash(joined) == wire.PartiesHash(abd) || wire.IsSet(joined) || wire.PartiesHash([]string{""}) == wire.PartiesHash(nil) {
 		t.Error("a malformed list passes for a set of parties")
 	}
 }
@@ -495,13 +500,13 @@ func TestNodeThatHasPassedTheOpeningGetsNoSecondSecret(t *testing.T) {
 	c.stops["B"]()
 	block := c.commit(a)
 	b := c.node("B", c.backups["B"].store)
-	header, _ := headerAt(t.Context(), a.chain.geth, block)
-	save(b.store.db, key(headKey), head{Number: block, Hash: header.Hash(), Scanned: block}, nil)
+	header, _ := evm.HeaderAt(t.Context(), a.Chain.Geth, block)
+	statedb.Save(b.Store.Db, wire.Key(wire.HeadKey), statedb.Head{Number: block, Hash: header.Hash(), Scanned: block}, nil)
 	b.Close()
 	c.startWith("B", c.backups["B"].store)
 	c.commit(c.all()...)
 	c.until("B knows the way out", func() bool {
-		return slices.ContainsFunc(c.nodes["B"].Status().NotFinal, func(n NotFinal) bool { return strings.Contains(n.Text, "node repair") })
+		return slices.ContainsFunc(c.nodes["B"].Status().NotFinal, func(n changes.NotFinal) bool { return strings.Contains(n.Text, "node repair") })
 	})
 	c.untilFree(c.rebuild("B"))
 	c.untilFinal(c.all()...)
@@ -512,9 +517,9 @@ func (c *consortium) damageLastPayload(party string, data []byte) *Node {
 	c.edit(party, func(m *fakeManager) {
 		hash := string(m.arrivals[len(m.arrivals)-1])
 		damaged := *m.payloads[hash]
-		t := decode(damaged.Payload)
+		t := wire.Decode(damaged.Payload)
 		t.Data = data
-		damaged.Payload, _ = t.encode()
+		damaged.Payload, _ = t.Encode()
 		m.payloads = maps.Clone(m.payloads)
 		m.payloads[hash], m.isCutOff = &damaged, true
 	})
@@ -538,16 +543,16 @@ func TestGuardStopsOnlyItsGroupUntilTheOperatorAcknowledges(t *testing.T) {
 	a = c.nodes["A"]
 	c.commit(a)
 	incidents := a.Status().Incidents
-	if len(incidents) != 1 || incidents[0].Kind != IncidentDiffers || incidents[0].Block != block {
+	if len(incidents) != 1 || incidents[0].Kind != ledger.IncidentDiffers || incidents[0].Block != block {
 		t.Fatal(incidents)
 	}
 	_, readErr := a.servedStorage(own, common.Hash{}, a.Block())
 	_, receiptErr := a.servedReceipt(tx)
-	_, writeErr := a.deliverNow(t.Context(), &Transaction{Data: box}, "", nil)
-	for _, err := range []error{readErr, receiptErr, writeErr, a.Judge(a.Block(), Scope{AllGroups: true})} {
+	_, writeErr := a.deliverNow(t.Context(), &wire.Transaction{Data: box}, "", nil)
+	for _, err := range []error{readErr, receiptErr, writeErr, a.Judge(a.Block(), ledger.Scope{AllGroups: true})} {
 		c.wantError(err, fmt.Sprint("in block ", block))
 	}
-	c.wantContract(a, own, ContractStopped, "A")
+	c.wantContract(a, own, changes.ContractStopped, "A")
 	c.wantValue(shared, 0, 0, a)
 
 	if existed, err := a.Acknowledge(t.Context(), incidents[0].ID); !existed || err != nil {
@@ -566,11 +571,11 @@ func TestRebuiltNodeRefusesUntilItHasTheBlockThatItHadBefore(t *testing.T) {
 	block := c.commit(c.all()...)
 	c.stops["A"]()
 	stopped := c.node("A", c.stores["A"])
-	save(stopped.journal.db, key(lastServedKey), head{Number: block + 2}, nil) // as if geth had lost two blocks
+	statedb.Save(stopped.Journal.Db, wire.Key(statedb.LastServedKey), statedb.Head{Number: block + 2}, nil) // as if geth had lost two blocks
 	stopped.Close()
 	a := c.rebuild("A")
 	c.until("the node has run geth's blocks", func() bool { return a.Block() == block })
-	c.wantError(a.Judge(block, Scope{Addresses: []common.Address{contract}}), "blocks that it had before")
+	c.wantError(a.Judge(block, ledger.Scope{Addresses: []common.Address{contract}}), "blocks that it had before")
 	c.commit()
 	c.commit(a)
 	c.wantValue(contract, 0, 0, a)
@@ -609,8 +614,8 @@ func TestVoteDoesNotCountAfterARestoreToItsBlock(t *testing.T) {
 	c.backUp("A")
 	a = c.nodes["A"]
 	c.wait(a, saved)
-	offer, _ := a.offer(partiesHash([]string{"A", "D"}))
-	hash, err := a.Void(t.Context(), offer.id, true)
+	offer, _ := a.Offer(wire.PartiesHash([]string{"A", "D"}))
+	hash, err := a.Void(t.Context(), offer.ID, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -625,7 +630,7 @@ func TestVoteDoesNotCountAfterARestoreToItsBlock(t *testing.T) {
 	c.wantValue(contract, 0, 80, a)
 	c.publishRecord(t.Context(), vote.Data(), common.Address{})
 	offer.Decision.Number = 1
-	d.publishAlone(t.Context(), offer.motion)
+	d.PublishAlone(t.Context(), offer.Motion)
 	c.commit(a)
 	c.untilFree(a)
 	c.wantReceipt(marker, "", a)
@@ -652,17 +657,17 @@ func TestGuardStillWatchesAfterAVoidInAWiderGroup(t *testing.T) {
 func TestGuardAcceptsAReceiptThatComesBeforeThatOfAnEarlierStep(t *testing.T) {
 	t.Parallel()
 	c, a, _, d := finalBoxes(t)
-	old := d.ledger.registry.standing(partiesHash(abd)).key
-	d.publishAlone(t.Context(), d.newMotion(decision{Kind: voidVote, Block: d.Block(), Number: 1, Span: span{1, 1}}, abd, ab))
+	old := d.Ledger.Registry.Standing(wire.PartiesHash(abd)).Key
+	d.PublishAlone(t.Context(), d.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: d.Block(), Number: 1, Span: wire.Span{First: 1, Last: 1}}, abd, ab))
 	c.commit(c.all()...)
 	c.set(a, 0, c.contracts[1], 0, 1, abd...) // opens the group again
 	c.commit(c.all()...)
 	c.withheldWrite(c.contracts[1])
 	hash := make([]byte, 64)
-	c.public(0, &MarkerAddress, old.tagged(hash, markerInput(hash, c.account(0), c.nonces[c.account(0)])))
+	c.public(0, &wire.MarkerAddress, old.Tagged(hash, wire.MarkerInput(hash, c.account(0), c.nonces[c.account(0)])))
 	c.commit(c.all()...)
 	c.deliver("D", "A")
-	c.until("A has run it", func() bool { return len(a.currentHolds()) == 0 })
+	c.until("A has run it", func() bool { return len(a.CurrentHolds()) == 0 })
 	c.wantNoAlarm(a)
 }
 
@@ -676,12 +681,12 @@ func TestWitnessCannotEraseTheContractThatItHasHandedOver(t *testing.T) {
 	}
 	c.edit("D", hasLeft, a)
 	c.change(map[string]*Node{"A": a}, "A", removing("D", contract))
-	text, _ := (&Transaction{Version: version4, From: c.account(2), Data: box, Gas: 5_000_000, Parties: ad}).encode()
+	text, _ := (&wire.Transaction{Version: wire.Version4, From: c.account(2), Data: box, Gas: 5_000_000, Parties: ad}).Encode()
 	hash, _ := d.Manager.Send(c.Context(), text, "D", []string{"A"}, true)
-	tx := c.public(2, &MarkerAddress, d.ledger.registry.standing(partiesHash(ad)).key.tagged(hash, markerInput(hash, c.account(2), 0)))
+	tx := c.public(2, &wire.MarkerAddress, d.Ledger.Registry.Standing(wire.PartiesHash(ad)).Key.Tagged(hash, wire.MarkerInput(hash, c.account(2), 0)))
 	c.commit(a)
 	c.wantReceipt(tx.Hash(), "collision", a)
-	c.wantContract(a, contract, ContractActive, "A")
+	c.wantContract(a, contract, changes.ContractActive, "A")
 }
 
 func TestOldBlockDoesNotEndThePayloadsWithoutTags(t *testing.T) {
@@ -689,12 +694,12 @@ func TestOldBlockDoesNotEndThePayloadsWithoutTags(t *testing.T) {
 	n := newNetwork(t, "A").upgrade()
 	n.commit()
 	a := n.node("A", t.TempDir())
-	a.untaggedNeeded = time.Now().Add(-time.Hour)
+	a.UntaggedNeeded = time.Now().Add(-time.Hour)
 	a.Manager.Refresh(t.Context(), nil)
 	defer a.Close()
 	for _, age := range []time.Duration{2 * time.Hour, 0} {
-		next := &block{header: &types.Header{Number: common.Big1, Time: uint64(time.Now().Add(-age).Unix())}}
-		if err := a.endUntagged(next); err != nil || a.journal.isTagsOnly.Load() != (age == 0) {
+		next := &statedb.Fetched{Header: &types.Header{Number: common.Big1, Time: uint64(time.Now().Add(-age).Unix())}}
+		if err := a.EndUntagged(next); err != nil || a.Journal.IsTagsOnly.Load() != (age == 0) {
 			t.Error(age, err)
 		}
 	}

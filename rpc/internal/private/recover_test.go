@@ -13,6 +13,8 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -82,7 +84,7 @@ func TestPartyThatHasLeftNeitherStopsAContractNorKeepsTheNodeBehind(t *testing.T
 	b := n.running("B")
 	n.until("B reports A and the difference", func() bool {
 		status := b.Status()
-		return len(status.Stopped) == 1 && len(status.Behind) == 0 && slices.Equal(status.NotCompared, []NotCompared{{Party: "A", MayLack: true}})
+		return len(status.Stopped) == 1 && len(status.Behind) == 0 && slices.Equal(status.NotCompared, []ledger.NotCompared{{Party: "A", MayLack: true}})
 	})
 	n.Lock()
 	n.managers["A"].hasLeft = true
@@ -111,8 +113,8 @@ func TestProblemEndsWithTheNextBlockThatRuns(t *testing.T) {
 	x := n.node("A", t.TempDir())
 	defer x.Close()
 	n.commit()
-	x.setProblem(errors.New("state not available"))
-	if err := errors.Join(x.prepare(t.Context()), x.advance(t.Context())); err != nil {
+	x.SetProblem(errors.New("state not available"))
+	if err := errors.Join(x.Connect(t.Context()), x.Advance(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	if status := x.Status(); status.Problem != "" || !status.Syncing {
@@ -132,20 +134,20 @@ func TestOnlyMarkersThatMayBeFromAnAbsentPartyMakeItsContractsUnreadable(t *test
 		os.WriteFile(filepath.Join(directory, "links"), []byte(links), 0o600)
 		_, withA := n.private(a, ofA, nil, box, "B")
 		_, withC := n.private(c, ofC, nil, box, "B")
-		n.public(sender, &MarkerAddress, make([]byte, tm.HashBytes))
+		n.public(sender, &wire.MarkerAddress, make([]byte, tm.HashBytes))
 		block := n.commit(a, c)
 
 		startAndRead := func(comparison string, isReadable bool) {
 			n.setComparison("B", "A", comparison)
 			b := n.node("B", directory)
-			b.agreement.markerAccounts = filepath.Join(directory, "links")
+			b.Agreement.MarkerAccounts = filepath.Join(directory, "links")
 			ctx, stop := context.WithCancel(t.Context())
 			done := make(chan error)
 			go func() { done <- b.Run(ctx) }()
 			defer func() { stop(); <-done; b.Close() }()
 			n.wait(b, block)
 			n.value(b, withC, 1)
-			if _, err := b.servedStorage(withA, common.Hash{}, block); (err == nil) != isReadable || (b.Judge(b.Block(), Scope{AllGroups: true}) == nil) != isReadable {
+			if _, err := b.servedStorage(withA, common.Hash{}, block); (err == nil) != isReadable || (b.Judge(b.Block(), ledger.Scope{AllGroups: true}) == nil) != isReadable {
 				t.Errorf("account %d, comparison %s: %v", sender, comparison, err)
 			}
 		}

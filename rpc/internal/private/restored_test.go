@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 func TestRestoredNodeUndoesBlocksAfterTheBackupsChain(t *testing.T) {
@@ -16,14 +18,14 @@ func TestRestoredNodeUndoesBlocksAfterTheBackupsChain(t *testing.T) {
 	n.commit(a)
 	n.set(a, 0, contract, 1, 2)
 	number := n.commit(a)
-	last := a.head.Hash
+	last := a.Head.Hash
 	n.set(a, 0, contract, 1, 3)
 	n.commit(a)
 	stop()
 	if err := n.chain.Fork(last); err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join(store, restoredFile)
+	path := filepath.Join(store, ledger.RestoredFile)
 	if err := os.WriteFile(path, []byte(last.Hex()+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -13,12 +13,14 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // founded returns the group that some parties have until a change moves a group from or to them.
-func (n *network) founded(parties []string) *Group {
-	return group{partiesHash(parties), partiesHash(parties)}.describe(n.config.ChainID, parties)
+func (n *network) founded(parties []string) *statedb.Group {
+	return statedb.Lineage{Parties: wire.PartiesHash(parties), Origin: wire.PartiesHash(parties)}.Describe(n.config.ChainID, parties)
 }
 
 // signFor signs a transaction with the key of account 3, for the chain id of some parties.
@@ -40,15 +42,15 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 	first := n.founded(ab).FirstNonce
 	probe := program.New().Op(vm.CHAINID).Push(1).Op(vm.SSTORE, vm.PUSH0, vm.PUSH0, vm.LOG0).Bytes()
 	raw, hash := n.signFor(ab, first, nil, probe)
-	payload, err := a.deliverNow(t.Context(), &Transaction{From: n.account(0), Signed: raw}, "", ab)
+	payload, err := a.deliverNow(t.Context(), &wire.Transaction{From: n.account(0), Signed: raw}, "", ab)
 	if err != nil {
 		t.Fatal(err)
 	}
-	tx := n.public(0, &MarkerAddress, payload).Hash()
-	replay, _ := n.force(b, 0, Transaction{Signed: raw, Parties: ab})
-	otherGroup, _ := n.force(b, 0, Transaction{Signed: raw, Parties: []string{"B"}})
+	tx := n.public(0, &wire.MarkerAddress, payload).Hash()
+	replay, _ := n.force(b, 0, wire.Transaction{Signed: raw, Parties: ab})
+	otherGroup, _ := n.force(b, 0, wire.Transaction{Signed: raw, Parties: []string{"B"}})
 	failing, _ := n.signFor(ab, first+1, nil, []byte{byte(vm.INVALID)})
-	n.force(b, 0, Transaction{Signed: failing, Parties: ab})
+	n.force(b, 0, wire.Transaction{Signed: failing, Parties: ab})
 	block := n.commit(a, b)
 
 	n.wantReceipt(tx, "", a, b)
@@ -59,7 +61,7 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	results, err := b.Results(n.receipt(b, tx).Block)
-	if id := n.founded(ab).ChainID.Uint64(); err != nil || results.LogsOn(GroupChain{ID: id}, nil)[0].TxHash != hash || results.LogsOn(GroupChain{ID: id + 1}, nil)[0].TxHash != tx {
+	if id := n.founded(ab).ChainID.Uint64(); err != nil || results.LogsOn(statedb.GroupChain{ID: id}, nil)[0].TxHash != hash || results.LogsOn(statedb.GroupChain{ID: id + 1}, nil)[0].TxHash != tx {
 		t.Errorf("only the signer's group knows the log by the signed hash: %+v, %v", results, err)
 	}
 	n.wantValue(contract, 1, n.founded(ab).ChainID.Uint64(), a, b)
@@ -69,14 +71,14 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 	if next, err := b.GroupNonce(ab, n.account(3), block); err != nil || next != first+2 {
 		t.Error(next-first, err)
 	}
-	_, err = b.deliverNow(t.Context(), &Transaction{Signed: raw}, "", nil)
+	_, err = b.deliverNow(t.Context(), &wire.Transaction{Signed: raw}, "", nil)
 	n.wantError(err, "not signed for the chain id")
 }
 
 // Wallets keep these numbers, so they must never change.
 func TestGroupChainIDAndFirstNonceAreStable(t *testing.T) {
-	g := group{partiesHash(ab), partiesHash(ab)}
-	id, nonce := g.chainID(big.NewInt(1337)), g.firstNonce(big.NewInt(1337))
+	g := statedb.Lineage{Parties: wire.PartiesHash(ab), Origin: wire.PartiesHash(ab)}
+	id, nonce := g.ChainID(big.NewInt(1337)), g.FirstNonce(big.NewInt(1337))
 	if id.Uint64() != 1659846121244044 || nonce != 7396300702089216 {
 		t.Error(id, nonce)
 	}
@@ -88,12 +90,12 @@ func TestMessageIsDeliveredToAccountsOnly(t *testing.T) {
 	a, b := n.running("A"), n.running("B")
 	_, contract := n.private(a, 0, nil, box, "B")
 	account := n.account(1)
-	hash, err := a.deliverNow(t.Context(), &Transaction{From: n.account(0), Nonce: 1, To: &account, Data: []byte("hi"), Message: true}, "", ab)
+	hash, err := a.deliverNow(t.Context(), &wire.Transaction{From: n.account(0), Nonce: 1, To: &account, Data: []byte("hi"), Message: true}, "", ab)
 	if err != nil {
 		t.Fatal(err)
 	}
-	message := n.public(0, &MarkerAddress, hash).Hash()
-	toContract, _ := n.force(a, 0, Transaction{To: &contract, Data: write(1, 1), Parties: ab, Message: true})
+	message := n.public(0, &wire.MarkerAddress, hash).Hash()
+	toContract, _ := n.force(a, 0, wire.Transaction{To: &contract, Data: write(1, 1), Parties: ab, Message: true})
 	n.commit(a, b)
 	n.wantReceipt(message, "", a, b)
 	n.wantReceipt(toContract, "cannot go to a contract", a, b)
@@ -111,7 +113,7 @@ func TestStoredPayloadHasTermsAndMarkedHash(t *testing.T) {
 	n.edit("A", func(m *fakeManager) { m.payloads[string(hash[:])] = &tm.Payload{Payload: box, Sender: "A"} })
 	unsigned := types.LegacyTx{Data: hash[:], Gas: 1e6, GasPrice: big.NewInt(1e12)}
 	tx := types.MustSignNewTx(n.keys[0], types.HomesteadSigner{}, &unsigned)
-	if err := a.DeliverStored(t.Context(), tx, &Transaction{Mandatory: []string{"B"}}, "", ab); err != nil {
+	if err := a.DeliverStored(t.Context(), tx, &wire.Transaction{Mandatory: []string{"B"}}, "", ab); err != nil {
 		t.Fatal(err)
 	}
 	n.publish(tx)
@@ -135,7 +137,7 @@ func TestStorageRootEqualsThatOfPublicContract(t *testing.T) {
 	_, contract := n.private(a, 0, nil, code)
 	block := n.commit(a)
 	var proof struct{ StorageHash common.Hash }
-	if err := a.chain.geth.Call(&proof, "eth_getProof", crypto.CreateAddress(n.account(1), 0), []string{}, "latest"); err != nil {
+	if err := a.Chain.Geth.Call(&proof, "eth_getProof", crypto.CreateAddress(n.account(1), 0), []string{}, "latest"); err != nil {
 		t.Fatal(err)
 	}
 	if root, err := a.StorageRoot(contract, block); err != nil || root != proof.StorageHash {
@@ -149,7 +151,7 @@ func TestTraceRunsAfterEarlierTransactionsOfTheBlock(t *testing.T) {
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
 	_, user := n.private(a, 0, nil, forwarder(vm.CALL, contract))
-	tx, _ := n.force(a, 0, Transaction{To: &user, Data: write(1, 2), Parties: []string{"A"}})
+	tx, _ := n.force(a, 0, wire.Transaction{To: &user, Data: write(1, 2), Parties: []string{"A"}})
 	n.commit(a)
 	var events []any
 	err := a.Trace(t.Context(), n.receipt(a, tx).Block, map[common.Hash]*tracing.Hooks{tx: {

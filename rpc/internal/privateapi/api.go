@@ -18,6 +18,8 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // API holds the state of the private methods.
@@ -31,7 +33,7 @@ type API struct {
 	CallbackHosts []string
 
 	executor
-	gate      *private.Gate
+	gate      *ledger.Gate
 	geth      *geth.Client
 	outbox    *outbox.Outbox
 	filters   logFilters
@@ -47,7 +49,7 @@ type API struct {
 // cacheSize is how many contracts, transactions and signers are remembered.
 const cacheSize = 10_000
 
-func newAPI(x executor, guarded private.Guarded, client *geth.Client, box *outbox.Outbox) *API {
+func newAPI(x executor, guarded ledger.Guarded, client *geth.Client, box *outbox.Outbox) *API {
 	api := &API{
 		outbox:    box,
 		executor:  x,
@@ -60,7 +62,7 @@ func newAPI(x executor, guarded private.Guarded, client *geth.Client, box *outbo
 		reverts:   revertReasons{blocks: lru.NewBasicLRU[common.Hash, func() map[common.Hash]hexutil.Bytes](maxTracedBlocks)},
 		async:     make(chan struct{}, maxAsync),
 	}
-	api.gate = private.NewGate(guarded, api.isSurelyPublic)
+	api.gate = ledger.NewGate(guarded, api.isSurelyPublic)
 	for marker, alias := range box.Aliases() {
 		api.noteAlias(marker, &alias)
 	}
@@ -78,7 +80,7 @@ func New(node *private.Node, client *geth.Client, box *outbox.Outbox) *API {
 
 // Start starts to run private transactions; geth must be up. stop returns once the private state is closed.
 func Start(
-	ctx context.Context, client *geth.Client, box *outbox.Outbox, settings private.Settings,
+	ctx context.Context, client *geth.Client, box *outbox.Outbox, settings ledger.Settings,
 ) (api *API, stop func(), err error) {
 	var started *API
 	settings.Publish = func(ctx context.Context, data []byte, spared common.Address) (common.Hash, error) {
@@ -150,7 +152,7 @@ func (api *API) Register(table *methods.Table) {
 		"eth_subscribe":        {Route: api.subscribe},
 
 		"eth_getContractPrivacyMetadata":  {Right: auth.Read, Route: api.privacyMetadata},
-		"eth_getPrivacyPrecompileAddress": {Right: auth.Read, Route: methods.Constant(private.MarkerAddress)},
+		"eth_getPrivacyPrecompileAddress": {Right: auth.Read, Route: methods.Constant(wire.MarkerAddress)},
 		"eth_getPSI":                      {Right: auth.Read, Route: methods.Constant("private")}, // as in GoQuorum
 		"quorumkit_privateStatus":         {Right: auth.Read, Route: api.status, Module: "eth"},
 		"quorumkit_privateGroup":          {Right: auth.Read, Route: api.privateGroup, Module: "eth"},

@@ -25,6 +25,10 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 	"quorumkit.invalid/rpc/internal/server"
 	"quorumkit.invalid/rpc/internal/tm"
@@ -52,44 +56,44 @@ type fakeExecutor struct {
 	block     uint64
 	syncing   bool
 	behind    []string
-	stopped   []private.Stopped
+	stopped   []ledger.Stopped
 	movedTo   []string // the group's parties after a change
 	born      uint64   // the block that created the contract
-	delivered []private.Transaction
+	delivered []wire.Transaction
 	from      string
 	signed    *types.Transaction
 	refused   map[uint64]error // by nonce: payloads that the transaction manager does not take, once
-	calls     []private.Transaction
+	calls     []wire.Transaction
 	at        uint64
-	result    private.Result
+	result    wire.Result
 	needs     uint64 // gas of a call
-	receipt   *private.Receipt
+	receipt   *wire.Receipt
 	logs      []*types.Log
-	blocks    chan private.Block
+	blocks    chan statedb.Block
 
-	extensions []private.Extension
+	extensions []changes.Extension
 	creation   *common.Hash
 	decides    bool // every transaction counts as a proposal or a vote
 }
 
 func (x *fakeExecutor) Status() private.Status {
 	if x.syncing {
-		return private.Status{Block: x.Block(), Syncing: true}
+		return private.Status{Progress: ledger.Progress{Block: x.Block(), Syncing: true}}
 	}
-	return private.Status{Block: x.Block(), Contracts: 1, Stopped: x.stopped, Recovery: private.Recovery{Behind: x.behind}}
+	return private.Status{Progress: ledger.Progress{Block: x.Block(), Contracts: 1, Stopped: x.stopped, Recovery: ledger.Recovery{Behind: x.behind}}}
 }
 
 // Judge has a few of the real rules. gate_test.go in the package private takes all methods through the real ones.
-func (x *fakeExecutor) Judge(block uint64, scope private.Scope) error {
+func (x *fakeExecutor) Judge(block uint64, scope ledger.Scope) error {
 	isPrivate := func(a common.Address) bool { _, is := x.Contract(a); return is }
 	switch {
 	case x.syncing || block > x.Block() || len(without(scope.Parties, x.behind)) < len(scope.Parties):
 		const text = "private transactions have run up to block %d of %d: try again in a moment"
-		return &private.Refusal{Reason: private.ReasonSyncing, Text: fmt.Sprintf(text, x.Block(), block)}
+		return &ledger.Refusal{Reason: ledger.ReasonSyncing, Text: fmt.Sprintf(text, x.Block(), block)}
 	case len(x.stopped) > 0 && slices.Equal(scope.Parties, keys):
-		return &private.Refusal{Reason: private.ReasonStopped, Text: "stopped"}
+		return &ledger.Refusal{Reason: ledger.ReasonStopped, Text: "stopped"}
 	case len(scope.Addresses) > 0 && !slices.ContainsFunc(scope.Addresses, isPrivate):
-		return private.ErrPublic
+		return ledger.ErrPublic
 	}
 	return nil
 }
@@ -103,8 +107,8 @@ func (x *fakeExecutor) Moved() <-chan struct{} {
 func (x *fakeExecutor) IsNoParty() bool                                { return false }
 func (x *fakeExecutor) NeedsTags(common.Address, uint64) (bool, error) { return false, nil }
 
-func (x *fakeExecutor) ChainOf(g *private.Group) (private.GroupChain, error) {
-	return private.GroupChain{ID: g.ChainID.Uint64()}, nil
+func (x *fakeExecutor) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
+	return statedb.GroupChain{ID: g.ChainID.Uint64()}, nil
 }
 
 func (x *fakeExecutor) KnowsAllContracts() bool { return !x.syncing && x.Block() >= 9 }
@@ -122,14 +126,14 @@ func (x *fakeExecutor) run(block uint64) {
 }
 
 // Prepare delivers with the nonce, as for a group without tags.
-func (x *fakeExecutor) Prepare(_ context.Context, t *private.Transaction, from string, to []string) (private.MarkerFunc, error) {
+func (x *fakeExecutor) Prepare(_ context.Context, t *wire.Transaction, from string, to []string) (private.MarkerFunc, error) {
 	return func(_ context.Context, nonce uint64) ([]byte, error) {
 		t.Nonce = nonce
 		return x.deliver(t, from, to)
 	}, nil
 }
 
-func (x *fakeExecutor) deliver(t *private.Transaction, from string, to []string) ([]byte, error) {
+func (x *fakeExecutor) deliver(t *wire.Transaction, from string, to []string) ([]byte, error) {
 	time.Sleep(time.Millisecond) // others are delivered meanwhile
 	x.Lock()
 	defer x.Unlock()
@@ -146,12 +150,12 @@ func (x *fakeExecutor) PartiesOfNew(_ context.Context, _ string, to []string) ([
 	return append([]string{keys[0]}, without(to, keys[:1])...), nil
 }
 
-func (x *fakeExecutor) DeliverStored(_ context.Context, tx *types.Transaction, _ *private.Transaction, _ string, _ []string) error {
+func (x *fakeExecutor) DeliverStored(_ context.Context, tx *types.Transaction, _ *wire.Transaction, _ string, _ []string) error {
 	x.signed = tx
 	return nil
 }
 
-func (x *fakeExecutor) DecidesOnParties(*private.Transaction) bool { return x.decides }
+func (x *fakeExecutor) DecidesOnParties(*wire.Transaction) bool { return x.decides }
 
 func (x *fakeExecutor) MaxGas(context.Context) (uint64, error) { return params.MaxTxGas, nil }
 
@@ -182,22 +186,22 @@ func (x *fakeExecutor) GroupNonce([]string, common.Address, uint64) (uint64, err
 }
 
 // Groups returns the one group, which is that of the first two keys unless it has moved.
-func (x *fakeExecutor) Groups(context.Context, uint64) ([]*private.Group, error) {
-	g := &private.Group{Parties: keys[:2], ChainID: groupChainID, FirstNonce: firstNonce}
+func (x *fakeExecutor) Groups(context.Context, uint64) ([]*statedb.Group, error) {
+	g := &statedb.Group{Parties: keys[:2], ChainID: groupChainID, FirstNonce: firstNonce}
 	if x.movedTo != nil {
 		g.Parties = x.movedTo
 	}
-	return []*private.Group{g}, nil
+	return []*statedb.Group{g}, nil
 }
 
-func (x *fakeExecutor) GroupOf(parties []string, block uint64) (*private.Group, error) {
+func (x *fakeExecutor) GroupOf(parties []string, block uint64) (*statedb.Group, error) {
 	if groups, _ := x.Groups(context.Background(), block); slices.Equal(groups[0].Parties, parties) {
 		return groups[0], nil
 	}
-	return &private.Group{Parties: parties, ChainID: big.NewInt(1 << 50), FirstNonce: firstNonce}, nil
+	return &statedb.Group{Parties: parties, ChainID: big.NewInt(1 << 50), FirstNonce: firstNonce}, nil
 }
 
-func (x *fakeExecutor) GroupWithChainID(ctx context.Context, chainID, block uint64) (*private.Group, error) {
+func (x *fakeExecutor) GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
 	if groups, _ := x.Groups(ctx, block); chainID == groupChainID.Uint64() {
 		return groups[0], nil
 	}
@@ -216,7 +220,7 @@ func payloadHash(nonce uint64) []byte {
 	return slices.Repeat([]byte{byte(nonce) + 1}, payloadHashLength)
 }
 
-func (x *fakeExecutor) Payload(_ context.Context, hash []byte) (*private.Transaction, error) {
+func (x *fakeExecutor) Payload(_ context.Context, hash []byte) (*wire.Transaction, error) {
 	for i := range x.delivered {
 		if string(payloadHash(x.delivered[i].Nonce)) == string(hash) {
 			return &x.delivered[i], nil
@@ -226,7 +230,7 @@ func (x *fakeExecutor) Payload(_ context.Context, hash []byte) (*private.Transac
 }
 
 func (x *fakeExecutor) Contract(a common.Address) ([]string, bool) {
-	isExtension := slices.ContainsFunc(x.extensions, func(e private.Extension) bool { return e.Address == a })
+	isExtension := slices.ContainsFunc(x.extensions, func(e changes.Extension) bool { return e.Address == a })
 	return keys, isExtension || a == contract && x.Block() >= x.born
 }
 
@@ -240,27 +244,27 @@ func (x *fakeExecutor) Storage(_ common.Address, slot common.Hash, block uint64)
 	return slot, nil
 }
 
-func (x *fakeExecutor) Call(_ context.Context, t *private.Transaction, block uint64) (*private.Result, error) {
+func (x *fakeExecutor) Call(_ context.Context, t *wire.Transaction, block uint64) (*wire.Result, error) {
 	x.calls, x.at = append(x.calls, *t), block
 	if t.Gas < x.needs {
-		return &private.Result{Err: vm.ErrOutOfGas}, nil
+		return &wire.Result{Err: vm.ErrOutOfGas}, nil
 	}
 	return &x.result, nil
 }
 
-func (x *fakeExecutor) Receipt(common.Hash, uint64) (*private.Receipt, error) { return x.receipt, nil }
+func (x *fakeExecutor) Receipt(common.Hash, uint64) (*wire.Receipt, error) { return x.receipt, nil }
 
-func (x *fakeExecutor) Results(block uint64) (private.Block, error) {
+func (x *fakeExecutor) Results(block uint64) (statedb.Block, error) {
 	if block > x.Block() {
-		return private.Block{}, errors.New("the block has not run")
+		return statedb.Block{}, errors.New("the block has not run")
 	}
-	logs, err := x.Logs(context.Background(), private.LogQuery{From: block, To: block})
-	return private.Block{Number: block, Logs: logs}, err
+	logs, err := x.Logs(context.Background(), ledger.LogQuery{From: block, To: block})
+	return statedb.Block{Number: block, Logs: logs}, err
 }
 
 func (x *fakeExecutor) Creation(common.Address) (*common.Hash, error) { return x.creation, nil }
 
-func (x *fakeExecutor) Logs(_ context.Context, q private.LogQuery) ([]*types.Log, error) {
+func (x *fakeExecutor) Logs(_ context.Context, q ledger.LogQuery) ([]*types.Log, error) {
 	var found []*types.Log
 	for _, tc := range x.logs {
 		if q.From <= tc.BlockNumber && tc.BlockNumber <= q.To && (len(q.Addresses) == 0 || slices.Contains(q.Addresses, tc.Address)) {
@@ -270,9 +274,9 @@ func (x *fakeExecutor) Logs(_ context.Context, q private.LogQuery) ([]*types.Log
 	return found, nil
 }
 
-func (x *fakeExecutor) Extensions() ([]private.Extension, error) { return x.extensions, nil }
+func (x *fakeExecutor) Extensions() ([]changes.Extension, error) { return x.extensions, nil }
 
-func (x *fakeExecutor) Blocks(context.Context) <-chan private.Block { return x.blocks }
+func (x *fakeExecutor) Blocks(context.Context) <-chan statedb.Block { return x.blocks }
 
 // servingPrivate starts a node with private transactions, whose geth is at block 9.
 func servingPrivate(t *testing.T) (*rpctest.FakeGeth, *fakeExecutor, *httptest.Server) {
@@ -301,13 +305,13 @@ func servingPrivate(t *testing.T) (*rpctest.FakeGeth, *fakeExecutor, *httptest.S
 		return ""
 	}
 	executionTimeout = 20 * time.Millisecond
-	x := &fakeExecutor{block: 9, refused: map[uint64]error{}, blocks: make(chan private.Block, 9)}
+	x := &fakeExecutor{block: 9, refused: map[uint64]error{}, blocks: make(chan statedb.Block, 9)}
 	return fake, x, serve(t, fake, x)
 }
 
 type fakeNode interface {
 	executor
-	private.Guarded
+	ledger.Guarded
 }
 
 // serve starts a server with the private methods of an executor.
@@ -366,7 +370,7 @@ type meetingExecutor struct {
 	met      chan struct{}
 }
 
-func (x *meetingExecutor) Prepare(ctx context.Context, t *private.Transaction, _ string, _ []string) (private.MarkerFunc, error) {
+func (x *meetingExecutor) Prepare(ctx context.Context, t *wire.Transaction, _ string, _ []string) (private.MarkerFunc, error) {
 	if x.expected.Add(-1) == 0 {
 		close(x.met)
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // errEther has GoQuorum's text, which applications compare.
@@ -19,7 +20,7 @@ var errEther = jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "ether value is not sup
 
 // txArgs is a private transaction or call, as a client describes it.
 type txArgs struct {
-	private.Transaction
+	wire.Transaction
 	*parties // nil for a call that names none
 
 	nonce  *hexutil.Uint64
@@ -98,7 +99,7 @@ func refuse(format string, values ...any) error {
 
 // notSent returns the error for a transaction that could not be sent.
 func notSent(err error) error {
-	if private.ReasonOf(err) != "" {
+	if ledger.ReasonOf(err) != "" {
 		return fmt.Errorf("%w; nothing was sent", err)
 	}
 	return jsonrpc.Errorf(jsonrpc.CodeServer, "%v; nothing was sent", err)

@@ -8,7 +8,8 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 )
 
 const (
@@ -47,7 +48,7 @@ func (api *API) approveAdditions(ctx context.Context, voted map[common.Address]t
 	changes, _ := api.PartyChanges() // the executor's status has the error
 	for _, change := range changes {
 		isAddition := len(change.Remove)+len(change.Replace) == 0 && !change.Import
-		if change.State != private.ChangeOpen || change.HasApproved || !isAddition || !api.isPrivate(change.Contracts[0]) {
+		if change.State != ledger.ChangeOpen || change.HasApproved || !isAddition || !api.isPrivate(change.Contracts[0]) {
 			delete(voted, change.Address)
 			continue
 		}
@@ -55,7 +56,7 @@ func (api *API) approveAdditions(ctx context.Context, voted map[common.Address]t
 			continue
 		}
 		voted[change.Address] = time.Now()
-		if _, err := api.sendChange(ctx, nil, &change.Address, private.ExtensionVote(true)); err != nil {
+		if _, err := api.sendChange(ctx, nil, &change.Address, statedb.ExtensionVote(true)); err != nil {
 			fmt.Printf("WARN the party change %v could not be approved: %v\n", change.Address, err)
 		} else {
 			fmt.Printf("INFO approved the party change %v, which adds %s\n", change.Address, api.Describe(change.Add...))

@@ -8,6 +8,9 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 
 	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -25,41 +28,41 @@ type directory interface {
 	Status() private.Status
 	Block() uint64
 	KnowsAllContracts() bool
-	Blocks(ctx context.Context) <-chan private.Block
+	Blocks(ctx context.Context) <-chan statedb.Block
 	Contract(a common.Address) (parties []string, isPrivate bool)
 	Marker(alias common.Hash) (common.Hash, bool)
-	Payload(ctx context.Context, hash []byte) (*private.Transaction, error)
+	Payload(ctx context.Context, hash []byte) (*wire.Transaction, error)
 	ChainConfig() *params.ChainConfig
 	MaxGas(ctx context.Context) (uint64, error)
 }
 
 // sender checks transactions and delivers their payloads; see [private.Sender].
 type sender interface {
-	Prepare(ctx context.Context, t *private.Transaction, from string, to []string) (private.MarkerFunc, error)
-	DeliverStored(ctx context.Context, tx *types.Transaction, options *private.Transaction, from string, to []string) error
+	Prepare(ctx context.Context, t *wire.Transaction, from string, to []string) (private.MarkerFunc, error)
+	DeliverStored(ctx context.Context, tx *types.Transaction, options *wire.Transaction, from string, to []string) error
 	PartiesOfNew(ctx context.Context, from string, to []string) ([]string, error)
-	DecidesOnParties(t *private.Transaction) bool
+	DecidesOnParties(t *wire.Transaction) bool
 }
 
-// groupReader finds groups, which wallets see as chains; see [private.Reader].
+// groupReader finds groups, which wallets see as chains; see [ledger.Reader].
 type groupReader interface {
-	GroupOf(parties []string, block uint64) (*private.Group, error)
-	GroupWithChainID(ctx context.Context, chainID, block uint64) (*private.Group, error)
-	Groups(ctx context.Context, block uint64) ([]*private.Group, error)
+	GroupOf(parties []string, block uint64) (*statedb.Group, error)
+	GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error)
+	Groups(ctx context.Context, block uint64) ([]*statedb.Group, error)
 	RememberGroup(parties []string) error
 	GroupFacts(parties []string) (contracts int, isFinal bool)
-	ChainOf(g *private.Group) (private.GroupChain, error)
+	ChainOf(g *statedb.Group) (statedb.GroupChain, error)
 }
 
-// changer lists and changes parties; see [private.Changes] and [private.Keeper].
+// changer lists and changes parties; see [changes.Changes] and [changes.Keeper].
 type changer interface {
-	Contracts(ctx context.Context, page private.Page) ([]private.ContractInfo, error)
-	PartyChanges() ([]private.PartyChange, error)
-	Extensions() ([]private.Extension, error)
-	PlanChange(ctx context.Context, request private.ChangeRequest) (*private.Plan, error)
-	Warnings(ctx context.Context, proposal common.Address) ([]private.Warning, error)
-	GroupAfter(proposal common.Address) (*private.GroupAfter, error)
-	StageImport(parts []private.ImportPart) error
+	Contracts(ctx context.Context, page changes.Page) ([]changes.ContractInfo, error)
+	PartyChanges() ([]changes.PartyChange, error)
+	Extensions() ([]changes.Extension, error)
+	PlanChange(ctx context.Context, request wire.ChangeRequest) (*changes.Plan, error)
+	Warnings(ctx context.Context, proposal common.Address) ([]changes.Warning, error)
+	GroupAfter(proposal common.Address) (*changes.GroupAfter, error)
+	StageImport(parts []changes.ImportPart) error
 	StagedStorageRoot(contract common.Address) (common.Hash, error)
 	DiscardImport() error
 	AnswerNotice(ctx context.Context, proposal common.Address, accepts bool) (*common.Hash, error)

@@ -10,20 +10,20 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 // executionTimeout is how long a request waits for the private transactions of a block.
 var executionTimeout = 2 * time.Second
 
 // lists is the scope of a request that reads no results, only which contracts, groups and changes the node has.
-var lists private.Scope
+var lists ledger.Scope
 
-func addresses(list ...common.Address) private.Scope { return private.Scope{Addresses: list} }
+func addresses(list ...common.Address) ledger.Scope { return ledger.Scope{Addresses: list} }
 
 // enter passes the gate for a block as clients name it. The default is geth's latest block, so that a client that has seen a block
 // can read what happened in it.
-func (api *API) enter(ctx context.Context, block *rpc.BlockNumberOrHash, scope private.Scope) (*private.View, error) {
+func (api *API) enter(ctx context.Context, block *rpc.BlockNumberOrHash, scope ledger.Scope) (*ledger.View, error) {
 	number, err := api.number(ctx, block)
 	if err != nil {
 		return nil, err
@@ -33,15 +33,15 @@ func (api *API) enter(ctx context.Context, block *rpc.BlockNumberOrHash, scope p
 
 // passPublic leaves a request to geth if the gate has found it public.
 func passPublic(err error) error {
-	if err == private.ErrPublic {
+	if err == ledger.ErrPublic {
 		return methods.ErrPass
 	}
 	return err
 }
 
 // unlessPublic returns the gate's error if that is a refusal or a failure.
-func unlessPublic(_ *private.View, err error) error {
-	if err == private.ErrPublic {
+func unlessPublic(_ *ledger.View, err error) error {
+	if err == ledger.ErrPublic {
 		return nil
 	}
 	return err
@@ -49,8 +49,8 @@ func unlessPublic(_ *private.View, err error) error {
 
 // hasNotRun reports whether the gate has refused because the executor has not reached a block.
 func hasNotRun(err error) bool {
-	reason := private.ReasonOf(err)
-	return reason == private.ReasonSyncing || reason == private.ReasonFailed
+	reason := ledger.ReasonOf(err)
+	return reason == ledger.ReasonSyncing || reason == ledger.ReasonFailed
 }
 
 // number returns the number of a block as clients name it.

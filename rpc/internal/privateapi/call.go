@@ -18,7 +18,8 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 const codeReverted = 3 // geth's (internal/ethapi/errors.go)
@@ -146,7 +147,7 @@ func decodeCall(req *jsonrpc.Request) (*txArgs, *rpc.BlockNumberOrHash, error) {
 	}
 	var block *rpc.BlockNumberOrHash
 	var overrides struct {
-		StateOverrides private.Overrides
+		StateOverrides wire.Overrides
 		BlockOverrides map[string]json.RawMessage
 	}
 	if req.Method == "debug_traceCall" {
@@ -161,7 +162,7 @@ func decodeCall(req *jsonrpc.Request) (*txArgs, *rpc.BlockNumberOrHash, error) {
 		return nil, nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "private contracts cannot be called with block overrides")
 	}
 	args.Overrides = overrides.StateOverrides
-	args.Gas = private.MaxAmsterdamGas // the executor lowers it for earlier blocks
+	args.Gas = wire.MaxAmsterdamGas // the executor lowers it for earlier blocks
 	if args.gas != nil && *args.gas != 0 {
 		args.Gas = min(uint64(*args.gas), args.Gas)
 	}
@@ -206,9 +207,9 @@ func (api *API) gasEstimate(ctx context.Context, _ *jsonrpc.Request, args *txArg
 }
 
 // try runs a transaction on the state after a block. If the call fails, the error has geth's text and code.
-func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*private.Result, error) {
+func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*wire.Result, error) {
 	if args.Message {
-		return &private.Result{GasUsed: api.intrinsicGas(args.To, args.Data)}, nil
+		return &wire.Result{GasUsed: api.intrinsicGas(args.To, args.Data)}, nil
 	}
 	call, view, err := api.callAt(ctx, args, block)
 	if err != nil {
@@ -225,8 +226,8 @@ func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrH
 }
 
 // callAt returns the call for the executor, and the view of its block.
-func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*private.Transaction, *private.View, error) {
-	scope := private.Scope{ReadsState: true} // the executor judges the contracts that these call
+func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*wire.Transaction, *ledger.View, error) {
+	scope := ledger.Scope{ReadsState: true} // the executor judges the contracts that these call
 	if args.To != nil && api.isPrivate(*args.To) {
 		scope.Addresses = []common.Address{*args.To}
 	} else if args.To != nil && *args.To == multicall3 {

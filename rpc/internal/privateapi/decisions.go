@@ -12,10 +12,10 @@ import (
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
-// publish is the node's [private.Publisher].
+// publish is the node's [wire.Publisher].
 func (api *API) publish(ctx context.Context, data []byte, spared common.Address) (hash common.Hash, err error) {
 	nodeAccount, accountErr := api.nodeAccount(ctx)
 	from, err := api.outbox.MarkerSender(ctx, nodeAccount, common.Hash{})
@@ -25,8 +25,8 @@ func (api *API) publish(ctx context.Context, data []byte, spared common.Address)
 		}
 	}
 	if err == nil {
-		fields := api.marker(&txArgs{Transaction: private.Transaction{From: from}}, nil, data)
-		fields["gas"], _ = json.Marshal(hexutil.Uint64(markerGas + api.intrinsicGas(&private.MarkerAddress, data)))
+		fields := api.marker(&txArgs{Transaction: wire.Transaction{From: from}}, nil, data)
+		fields["gas"], _ = json.Marshal(hexutil.Uint64(markerGas + api.intrinsicGas(&wire.MarkerAddress, data)))
 		hash, err = api.outbox.Send(ctx, &outbox.Draft{Fields: fields, IsOwn: true})
 	}
 	if err != nil {

@@ -10,7 +10,9 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // extendContract answers quorumExtension_extendContract, whose arguments are the contract, the new party's key, the account that
@@ -39,7 +41,7 @@ func (api *API) extendContract(req *jsonrpc.Request) (methods.Handler, error) {
 		if !api.isPrivate(contract) {
 			return nil, api.errNotExtendable(ctx, contract)
 		}
-		return api.sendTo(ctx, fields, nil, private.ExtensionRequest(contract, key, recipient), []string{key}) // and to all others
+		return api.sendTo(ctx, fields, nil, wire.ExtensionRequest(contract, key, recipient), []string{key}) // and to all others
 	}, nil
 }
 
@@ -62,7 +64,7 @@ func (api *API) approveExtension(req *jsonrpc.Request) (methods.Handler, error) 
 	if err := req.DecodeParams(&address, &vote, &fields); err != nil {
 		return nil, err
 	}
-	return api.voting(address, fields, private.ExtensionVote(vote)), nil
+	return api.voting(address, fields, statedb.ExtensionVote(vote)), nil
 }
 
 func (api *API) cancelExtension(req *jsonrpc.Request) (methods.Handler, error) {
@@ -71,7 +73,7 @@ func (api *API) cancelExtension(req *jsonrpc.Request) (methods.Handler, error) {
 	if err := req.DecodeParams(&address, &fields); err != nil {
 		return nil, err
 	}
-	return api.voting(address, fields, private.ExtensionCancel()), nil
+	return api.voting(address, fields, statedb.ExtensionCancel()), nil
 }
 
 // voting sends data to an extension, for all its parties.
@@ -107,7 +109,7 @@ func (api *API) sendTo(
 }
 
 // extension returns the extension at that address.
-func (api *API) extension(ctx context.Context, address common.Address) (*private.Extension, error) {
+func (api *API) extension(ctx context.Context, address common.Address) (*changes.Extension, error) {
 	if err := unlessPublic(api.enter(ctx, nil, addresses(address))); err != nil {
 		return nil, err
 	}
@@ -125,7 +127,7 @@ func (api *API) extension(ctx context.Context, address common.Address) (*private
 }
 
 // routeExtension answers a request about the extension at the address in its first argument.
-func (api *API) routeExtension(answer func(*private.Extension) any) methods.Route {
+func (api *API) routeExtension(answer func(*changes.Extension) any) methods.Route {
 	return func(req *jsonrpc.Request) (methods.Handler, error) {
 		var address common.Address
 		if err := req.DecodeParams(&address); err != nil {
@@ -142,7 +144,7 @@ func (api *API) routeExtension(answer func(*private.Extension) any) methods.Rout
 }
 
 // extensionStatus answers quorumExtension_getExtensionStatus.
-func extensionStatus(extension *private.Extension) any {
+func extensionStatus(extension *changes.Extension) any {
 	if extension.HasEnded {
 		return "DONE"
 	}
@@ -178,4 +180,4 @@ func (api *API) activeExtensions(*jsonrpc.Request) (methods.Handler, error) {
 
 // approvalUuid answers quorumExtension_generateExtensionApprovalUuid. GoQuorum's clients put the text into doVote(true, uuid), to
 // sign that with a key of their own. Here it has no meaning.
-func approvalUuid(extension *private.Extension) any { return extension.Address }
+func approvalUuid(extension *changes.Extension) any { return extension.Address }

@@ -9,14 +9,16 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
 func TestContractsAreExtendedAsInGoQuorum(t *testing.T) {
 	_, x, port := servingPrivate(t)
 	open, ended := common.HexToAddress("0xe1"), common.HexToAddress("0xe2")
-	x.extensions = []private.Extension{
+	x.extensions = []changes.Extension{
 		{Address: open, Contract: contract, Party: keys[2], Recipient: public, Initiator: alice, Parties: keys},
 		{Address: ended, Contract: contract, Party: keys[2], Parties: keys, HasEnded: true},
 	}
@@ -29,10 +31,10 @@ func TestContractsAreExtendedAsInGoQuorum(t *testing.T) {
 		parties                  []string
 	}{
 		{"extendContract", fmt.Sprintf(`["%v","%s","%v",%s]`, contract, keys[2], public, by), sent,
-			nil, private.ExtensionRequest(contract, keys[2], public), keys[2:]},
-		{"approveExtension", fmt.Sprintf(`["%v",true,%s]`, open, by), sent, &open, private.ExtensionVote(true), keys},
-		{"approveExtension", fmt.Sprintf(`["%v",false,%s]`, open, by), sent, &open, private.ExtensionVote(false), keys},
-		{"cancelExtension", fmt.Sprintf(`["%v",%s]`, open, by), sent, &open, private.ExtensionCancel(), keys},
+			nil, wire.ExtensionRequest(contract, keys[2], public), keys[2:]},
+		{"approveExtension", fmt.Sprintf(`["%v",true,%s]`, open, by), sent, &open, statedb.ExtensionVote(true), keys},
+		{"approveExtension", fmt.Sprintf(`["%v",false,%s]`, open, by), sent, &open, statedb.ExtensionVote(false), keys},
+		{"cancelExtension", fmt.Sprintf(`["%v",%s]`, open, by), sent, &open, statedb.ExtensionCancel(), keys},
 		{"getExtensionStatus", fmt.Sprintf(`["%v"]`, open), `"result":"ACTIVE"`, nil, nil, nil},
 		{"getExtensionStatus", fmt.Sprintf(`["%v"]`, ended), `"result":"DONE"`, nil, nil, nil},
 		{"getExtensionStatus", fmt.Sprintf(`["%v"]`, contract), "is no contract extension", nil, nil, nil},

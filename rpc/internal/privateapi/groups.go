@@ -10,7 +10,8 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 )
 
 // A group is the chain that a private URL stands for at the latest block.
@@ -20,7 +21,7 @@ type group struct {
 	chainID    *big.Int
 	firstNonce uint64
 
-	find func(chainID uint64) (*private.Group, error) // returns another group at the same block
+	find func(chainID uint64) (*statedb.Group, error) // returns another group at the same block
 }
 
 // group returns the URL's group. It waits for the latest block, which may have changed the parties.
@@ -30,7 +31,7 @@ func (u *privateURL) group(ctx context.Context) (*group, error) {
 		return nil, err
 	}
 	block := view.Block
-	find := func(chainID uint64) (*private.Group, error) { return u.api.GroupWithChainID(ctx, chainID, block) }
+	find := func(chainID uint64) (*statedb.Group, error) { return u.api.GroupWithChainID(ctx, chainID, block) }
 	if u.listed != nil {
 		g, err := u.api.groupOf(ctx, u.listed, block)
 		if err != nil {
@@ -58,7 +59,7 @@ func (u *privateURL) recipients(ctx context.Context) ([]string, error) {
 }
 
 // nonces returns the scope of the group's nonces.
-func (g *group) nonces() private.Scope { return private.Scope{Parties: g.parties, OnlyNonces: true} }
+func (g *group) nonces() ledger.Scope { return ledger.Scope{Parties: g.parties, OnlyNonces: true} }
 
 // wrongChain returns the error for a transaction that was signed for another chain.
 func (g *group) wrongChain(given *big.Int) error {
@@ -70,7 +71,7 @@ func (g *group) wrongChain(given *big.Int) error {
 }
 
 // groupOf returns the group of this node and these recipients, which are names or keys.
-func (api *API) groupOf(ctx context.Context, recipients []string, block uint64) (*private.Group, error) {
+func (api *API) groupOf(ctx context.Context, recipients []string, block uint64) (*statedb.Group, error) {
 	keys, err := api.keysOf(ctx, recipients)
 	if err != nil {
 		return nil, err
@@ -82,7 +83,7 @@ func (api *API) groupOf(ctx context.Context, recipients []string, block uint64) 
 	return api.GroupOf(all, block)
 }
 
-func (api *API) groupFields(g *private.Group) map[string]any {
+func (api *API) groupFields(g *statedb.Group) map[string]any {
 	names := slices.Sorted(slices.Values(api.Names(g.Parties...)))
 	return map[string]any{"parties": g.Parties, "names": names, "chainId": (*hexutil.Big)(g.ChainID), "path": g.Path()}
 }

@@ -13,7 +13,8 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/subscription"
 )
 
@@ -26,9 +27,9 @@ const (
 
 // groupView is a view for all results of a URL's group.
 type groupView struct {
-	*private.View
-	group *private.Group
-	chain private.GroupChain
+	*ledger.View
+	group *statedb.Group
+	chain statedb.GroupChain
 }
 
 // enter passes the gate for the URL's group. Its parties are known only once the block has run.
@@ -39,7 +40,7 @@ func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Dura
 	if v.group, err = u.knownGroup(ctx); err != nil {
 		return v, err
 	}
-	if v.View, err = u.api.gate.Enter(ctx, block, private.Scope{Parties: v.group.Parties}, patience); err != nil {
+	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties}, patience); err != nil {
 		return v, err
 	}
 	v.chain, err = u.api.ChainOf(v.group)

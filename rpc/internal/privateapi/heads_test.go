@@ -10,7 +10,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/tidwall/gjson"
 
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
@@ -61,8 +61,8 @@ func TestGroupOffersNoBlockWhileOldEventsMayArrive(t *testing.T) {
 		"syncing":                {func(x *fakeExecutor) { x.syncing = true }, true},
 		"behind a party":         {func(x *fakeExecutor) { x.behind = keys[1:2] }, true},
 		"behind another member":  {func(x *fakeExecutor) { x.behind = keys[2:] }, false},
-		"own contract stopped":   {func(x *fakeExecutor) { x.movedTo, x.stopped = keys, []private.Stopped{{Contract: contract}} }, true},
-		"other contract stopped": {func(x *fakeExecutor) { x.stopped = []private.Stopped{{Contract: contract}} }, false},
+		"own contract stopped":   {func(x *fakeExecutor) { x.movedTo, x.stopped = keys, []ledger.Stopped{{Contract: contract}} }, true},
+		"other contract stopped": {func(x *fakeExecutor) { x.stopped = []ledger.Stopped{{Contract: contract}} }, false},
 	} {
 		x, ask := servingBlocks(t, payloadHash(0))
 		tc.prepare(x)

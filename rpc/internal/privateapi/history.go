@@ -6,7 +6,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 // EnterPast passes the gate for the private history from before a migration; see history.Gate.
@@ -15,14 +15,14 @@ func (api *API) EnterPast(ctx context.Context, block uint64, contracts []common.
 	if waits {
 		patience = executionTimeout
 	}
-	return unlessPublic(api.gate.Enter(ctx, block, private.Scope{Addresses: contracts, AllGroups: len(contracts) == 0}, patience))
+	return unlessPublic(api.gate.Enter(ctx, block, ledger.Scope{Addresses: contracts, AllGroups: len(contracts) == 0}, patience))
 }
 
 // HasImported reports whether one of some contracts, or any contract, is private and was imported.
 func (api *API) HasImported(ctx context.Context, block uint64, contracts []common.Address) (bool, error) {
-	scope := private.Scope{Addresses: contracts, AllGroups: len(contracts) == 0, BeforeImport: true}
+	scope := ledger.Scope{Addresses: contracts, AllGroups: len(contracts) == 0, BeforeImport: true}
 	err := unlessPublic(api.gate.Enter(ctx, block, scope, executionTimeout))
-	if private.ReasonOf(err) == private.ReasonNoHistory {
+	if ledger.ReasonOf(err) == ledger.ReasonNoHistory {
 		return true, nil
 	}
 	return false, err

@@ -18,7 +18,7 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 // getLogs answers eth_getLogs with public and private logs, in the order of the chain.
@@ -79,7 +79,7 @@ func (api *API) privateLogs(
 	ctx context.Context, query *filters.FilterCriteria, from, to uint64, limit int, patience time.Duration,
 ) (_ []*types.Log, err error) {
 	var v groupView
-	scope := private.Scope{Addresses: query.Addresses, AllGroups: len(query.Addresses) == 0}
+	scope := ledger.Scope{Addresses: query.Addresses, AllGroups: len(query.Addresses) == 0}
 	if u := urlOf(ctx); u != nil && scope.AllGroups {
 		v, err = u.enter(ctx, to, patience)
 	} else if v.View, err = api.gate.Enter(ctx, to, scope, patience); err == nil {
@@ -88,7 +88,7 @@ func (api *API) privateLogs(
 	if err != nil {
 		return nil, unlessPublic(nil, err)
 	}
-	return v.Logs(ctx, private.LogQuery{From: from, To: to, Addresses: query.Addresses, Topics: query.Topics, Chain: v.chain, Limit: limit})
+	return v.Logs(ctx, ledger.LogQuery{From: from, To: to, Addresses: query.Addresses, Topics: query.Topics, Chain: v.chain, Limit: limit})
 }
 
 // numberPublicLogs gives geth's logs, which must be in order, the indexes that they have at the request's URL.
@@ -266,7 +266,7 @@ func (c *logCursor) advanceInOrder(ctx context.Context, head uint64) ([]any, err
 	if err == nil {
 		numbered, err = c.ordering.number(ctx, gjson.ParseBytes(jsonrpc.List(mergeLogs(public, own))).Array(), 0)
 	}
-	if private.ReasonOf(err) != "" {
+	if ledger.ReasonOf(err) != "" {
 		return logs, nil
 	} else if err != nil {
 		return nil, err

@@ -15,7 +15,8 @@ import (
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/geth"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
@@ -117,15 +118,15 @@ func TestSubscriptionSendsPrivateLogs(t *testing.T) {
 	id := gjson.Get(ws.Send(rpctest.Request(1, "eth_subscribe", `["logs",{}]`)), "result").Str
 	undone := logAt(8, 1<<20, contract)
 	undone.Removed = true
-	x.blocks <- private.Block{Number: 4, Receipts: []*private.Receipt{{Logs: x.logs[:1]}}}
+	x.blocks <- statedb.Block{Number: 4, Receipts: []*wire.Receipt{{Logs: x.logs[:1]}}}
 	for len(x.blocks) > 0 { // the subscription reads the executor's position before it takes a block
 		time.Sleep(time.Millisecond)
 	}
 	x.run(10)
-	x.blocks <- private.Block{Number: 8, Receipts: []*private.Receipt{{Logs: x.logs[1:]}}}
-	x.blocks <- private.Block{Number: 8, Receipts: []*private.Receipt{{Logs: []*types.Log{undone}}}, Removed: true}
-	x.blocks <- private.Block{Number: 8, Receipts: []*private.Receipt{{Logs: x.logs[1:]}}}
-	x.blocks <- private.Block{Number: 10}
+	x.blocks <- statedb.Block{Number: 8, Receipts: []*wire.Receipt{{Logs: x.logs[1:]}}}
+	x.blocks <- statedb.Block{Number: 8, Receipts: []*wire.Receipt{{Logs: []*types.Log{undone}}}, Removed: true}
+	x.blocks <- statedb.Block{Number: 8, Receipts: []*wire.Receipt{{Logs: x.logs[1:]}}}
+	x.blocks <- statedb.Block{Number: 10}
 	for _, part := range []string{`"blockNumber":"0x8"`, `"removed":true`, `"removed":false`, `"blockNumber":"0x9"`} {
 		if text := ws.Read(); !strings.Contains(text, part) || !strings.Contains(text, id) || !strings.Contains(text, "eth_subscription") {
 			t.Errorf("no %s in %s", part, text)
@@ -176,7 +177,7 @@ func TestPublicLogsContinueWhileExecutorIsStuck(t *testing.T) {
 	}
 
 	x.run(9)
-	x.blocks <- private.Block{Number: 8, Receipts: []*private.Receipt{{Logs: x.logs[1:]}}}
+	x.blocks <- statedb.Block{Number: 8, Receipts: []*wire.Receipt{{Logs: x.logs[1:]}}}
 	if text := ws.Read(); gjson.Get(text, "params.result.blockNumber").Str != "0x8" {
 		t.Error(text)
 	}

@@ -15,7 +15,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 // orderedPath is the path of the URL for a party's indexers. It answers as the plain URL does, but numbers the public and private
@@ -75,8 +75,8 @@ func (o *ordering) finish(ctx context.Context, req *jsonrpc.Request, response []
 
 // enter passes the gate for all logs up to a block. A stopped contract may lack some, which would shift the indexes later. The
 // view is nil if the node is no party of anything.
-func (o *ordering) enter(ctx context.Context, block uint64, patience time.Duration) (*private.View, error) {
-	scope := private.Scope{AllGroups: true}
+func (o *ordering) enter(ctx context.Context, block uint64, patience time.Duration) (*ledger.View, error) {
+	scope := ledger.Scope{AllGroups: true}
 	for _, stopped := range o.api.Status().Stopped {
 		scope.Addresses = append(scope.Addresses, stopped.Contract)
 	}
@@ -131,7 +131,7 @@ func (o *ordering) number(ctx context.Context, logs []gjson.Result, patience tim
 }
 
 // placesIn returns the places of all logs of a block, in order. It returns none if geth's indexes are right.
-func (o *ordering) placesIn(ctx context.Context, view *private.View, block uint64) (places []logPlace, _ error) {
+func (o *ordering) placesIn(ctx context.Context, view *ledger.View, block uint64) (places []logPlace, _ error) {
 	// GoQuorum, too, gave one index to several logs if a block had privacy markers.
 	if past := o.plain.Past; past == nil || !past.Has(block) {
 		if results, err := view.Results(block); err != nil || len(results.Logs) == 0 {

@@ -15,7 +15,10 @@ import (
 	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // registerPartyChanges adds the methods that list and change the parties of contracts. A client that can send private
@@ -66,7 +69,7 @@ func (api *API) privateMembers(*jsonrpc.Request) (methods.Handler, error) {
 }
 
 func (api *API) privateContracts(req *jsonrpc.Request) (methods.Handler, error) {
-	var page private.Page
+	var page changes.Page
 	if err := req.DecodeParams(&page); err != nil {
 		return nil, err
 	}
@@ -102,22 +105,22 @@ func (api *API) partyChanges(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, err
 	}
 	type withWarnings struct {
-		private.PartyChange
-		Warnings []private.Warning   `json:"warnings,omitempty"`
-		Group    *private.GroupAfter `json:"group,omitempty"`
+		changes.PartyChange
+		Warnings []changes.Warning   `json:"warnings,omitempty"`
+		Group    *changes.GroupAfter `json:"group,omitempty"`
 	}
 	return api.afterLatestBlock(func(ctx context.Context) (any, error) {
-		changes, err := api.PartyChanges()
+		known, err := api.PartyChanges()
 		all := []withWarnings{}
-		for _, change := range changes {
+		for _, change := range known {
 			described := withWarnings{PartyChange: change}
 			switch {
-			case options.Pending && change.State != private.ChangeOpen && change.State != private.ChangeApproved,
+			case options.Pending && change.State != ledger.ChangeOpen && change.State != ledger.ChangeApproved,
 				options.ProgressOf != nil && change.Address != *options.ProgressOf:
 				continue
 			case options.ProgressOf != nil:
 				described.Contracts = []common.Address{}
-			case err == nil && change.State == private.ChangeOpen && !change.IsNotice:
+			case err == nil && change.State == ledger.ChangeOpen && !change.IsNotice:
 				if described.Warnings, err = api.Warnings(ctx, change.Address); err == nil {
 					described.Group, err = api.GroupAfter(change.Address)
 				}
@@ -133,8 +136,8 @@ type proposed struct {
 	Address     *common.Address     `json:"address"`
 	Transaction *common.Hash        `json:"transaction"`
 	Voters      []string            `json:"voters"`
-	Warnings    []private.Warning   `json:"warnings"`
-	Group       *private.GroupAfter `json:"group"`
+	Warnings    []changes.Warning   `json:"warnings"`
+	Group       *changes.GroupAfter `json:"group"`
 }
 
 func (api *API) proposePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
@@ -143,7 +146,7 @@ func (api *API) proposePartyChange(req *jsonrpc.Request) (methods.Handler, error
 		return nil, err
 	}
 	var args struct {
-		private.ChangeRequest
+		wire.ChangeRequest
 		From   *common.Address `json:"from"`
 		DryRun bool            `json:"dryRun"`
 	}
@@ -185,7 +188,7 @@ func (api *API) proposePartyChange(req *jsonrpc.Request) (methods.Handler, error
 }
 
 // withKeys replaces the names of nodes in a request with their keys.
-func (api *API) withKeys(ctx context.Context, request private.ChangeRequest) (private.ChangeRequest, error) {
+func (api *API) withKeys(ctx context.Context, request wire.ChangeRequest) (wire.ChangeRequest, error) {
 	var errs []error
 	keyOf := func(party string) string {
 		key, err := api.KeyOf(ctx, party)
@@ -220,30 +223,30 @@ func (api *API) votePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the second argument is true to approve or false to decline")
 	}
 	return api.afterLatestBlock(func(ctx context.Context) (any, error) {
-		changes, err := api.PartyChanges()
+		known, err := api.PartyChanges()
 		if err != nil {
 			return nil, err
 		}
-		i := slices.IndexFunc(changes, func(change private.PartyChange) bool { return change.Address == address })
+		i := slices.IndexFunc(known, func(change changes.PartyChange) bool { return change.Address == address })
 		if i < 0 {
 			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "%v is no party change that this node knows", address)
 		}
-		switch change := changes[i]; {
-		case *approves && change.HasApproved && change.State != private.ChangeDeclined && change.State != private.ChangeVoid,
-			!*approves && change.State == private.ChangeDeclined:
+		switch change := known[i]; {
+		case *approves && change.HasApproved && change.State != ledger.ChangeDeclined && change.State != ledger.ChangeVoid,
+			!*approves && change.State == ledger.ChangeDeclined:
 			return nil, nil
-		case change.IsNotice, !*approves && change.WasAbsent && change.State == private.ChangeDone:
+		case change.IsNotice, !*approves && change.WasAbsent && change.State == ledger.ChangeDone:
 			if hash, err := api.AnswerNotice(ctx, address, *approves); hash != nil || err != nil {
 				return hash, err
 			}
-		case change.State != private.ChangeOpen:
+		case change.State != ledger.ChangeOpen:
 			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "the party change %v takes no more votes: it is %s", address, change.State)
 		}
 		var from *common.Address
 		if options != nil {
 			from = options.From
 		}
-		return api.sendChange(ctx, from, &address, private.ExtensionVote(*approves))
+		return api.sendChange(ctx, from, &address, statedb.ExtensionVote(*approves))
 	}), nil
 }
 
@@ -267,7 +270,7 @@ func (api *API) sendChange(ctx context.Context, from, to *common.Address, data [
 }
 
 func (api *API) stageImport(req *jsonrpc.Request) (methods.Handler, error) {
-	var parts []private.ImportPart
+	var parts []changes.ImportPart
 	if err := req.DecodeParams(&parts); err != nil {
 		return nil, err
 	}

@@ -11,15 +11,18 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
 // fakeParties is the part of fakeExecutor that lists and changes parties.
 type fakeParties struct {
 	fakeNode // for the methods that no test calls
-	changes  []private.PartyChange
-	planned  private.ChangeRequest
+	changes  []changes.PartyChange
+	planned  wire.ChangeRequest
 	open     *common.Address
 }
 
@@ -30,14 +33,14 @@ func (x *fakeParties) KeyOf(_ context.Context, party string) (string, error) {
 	return party, nil
 }
 
-func (x *fakeParties) PartyChanges() ([]private.PartyChange, error) { return x.changes, nil }
+func (x *fakeParties) PartyChanges() ([]changes.PartyChange, error) { return x.changes, nil }
 
-func (x *fakeParties) PlanChange(_ context.Context, request private.ChangeRequest) (*private.Plan, error) {
+func (x *fakeParties) PlanChange(_ context.Context, request wire.ChangeRequest) (*changes.Plan, error) {
 	x.planned = request
-	return &private.Plan{Data: []byte{0xef}, Open: x.open}, nil
+	return &changes.Plan{Data: []byte{0xef}, Open: x.open}, nil
 }
 
-func (x *fakeParties) Warnings(context.Context, common.Address) ([]private.Warning, error) {
+func (x *fakeParties) Warnings(context.Context, common.Address) ([]changes.Warning, error) {
 	return nil, nil
 }
 
@@ -72,20 +75,20 @@ func TestProposalIsSentOnlyWhenNeeded(t *testing.T) {
 func TestRepeatedVoteSendsNothing(t *testing.T) {
 	_, x, port := servingPrivate(t)
 	for _, tc := range []struct {
-		change     private.PartyChange
+		change     changes.PartyChange
 		vote, want string
 	}{
-		{private.PartyChange{State: private.ChangeOpen}, "true", markerTx.Hex()},
-		{private.PartyChange{State: private.ChangeOpen, HasApproved: true}, "false", markerTx.Hex()},
-		{private.PartyChange{State: private.ChangeOpen, HasApproved: true}, "true", `"result":null`},
-		{private.PartyChange{State: private.ChangeDeclined}, "false", `"result":null`},
-		{private.PartyChange{State: private.ChangeDeclined, HasApproved: true}, "true", "it is declined"},
-		{private.PartyChange{State: private.ChangeOpen}, "null", "true to approve"},
+		{changes.PartyChange{State: ledger.ChangeOpen}, "true", markerTx.Hex()},
+		{changes.PartyChange{State: ledger.ChangeOpen, HasApproved: true}, "false", markerTx.Hex()},
+		{changes.PartyChange{State: ledger.ChangeOpen, HasApproved: true}, "true", `"result":null`},
+		{changes.PartyChange{State: ledger.ChangeDeclined}, "false", `"result":null`},
+		{changes.PartyChange{State: ledger.ChangeDeclined, HasApproved: true}, "true", "it is declined"},
+		{changes.PartyChange{State: ledger.ChangeOpen}, "null", "true to approve"},
 	} {
 		tc.change.Address = contract
-		x.delivered, x.changes = nil, []private.PartyChange{tc.change}
+		x.delivered, x.changes = nil, []changes.PartyChange{tc.change}
 		got := rpctest.Call(t, port, "quorumkit_votePartyChange", fmt.Sprintf(`["%v",%s,{"from":"%v"}]`, contract, tc.vote, alice))
-		sent := len(x.delivered) == 1 && bytes.Equal(x.delivered[0].Data, private.ExtensionVote(tc.vote == "true"))
+		sent := len(x.delivered) == 1 && bytes.Equal(x.delivered[0].Data, statedb.ExtensionVote(tc.vote == "true"))
 		if !strings.Contains(got, tc.want) || sent != (tc.want == markerTx.Hex()) {
 			t.Errorf("%+v: got %s, and sent %v", tc, got, x.delivered)
 		}

@@ -14,7 +14,7 @@ import (
 	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 // registerPublicOnly guards geth's methods that see only the public state. They would take a private contract for an empty
@@ -62,7 +62,7 @@ func (api *API) refusePrivate(ctx context.Context, addresses []common.Address, b
 	if len(addresses) == 0 {
 		return nil
 	}
-	err := unlessPublic(api.enter(ctx, nil, private.Scope{Addresses: addresses})) // a contract may be new
+	err := unlessPublic(api.enter(ctx, nil, ledger.Scope{Addresses: addresses})) // a contract may be new
 	if i := slices.IndexFunc(addresses, api.isPrivate); i >= 0 {
 		return errCannotSee(addresses[i], blind, instead)
 	}

@@ -11,13 +11,13 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/vm"
 
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
 func TestPrivateContractsAreRead(t *testing.T) {
 	fake, x, port := servingPrivate(t)
-	x.result = private.Result{Return: []byte{42}, GasUsed: 30_000}
+	x.result = wire.Result{Return: []byte{42}, GasUsed: 30_000}
 	toContract := fmt.Sprintf(`{"to":"%v","input":"0x01"}`, contract)
 	for _, tc := range []struct {
 		method, params, response string
@@ -87,7 +87,7 @@ func TestNewPrivateContractsAreAwaited(t *testing.T) {
 
 func TestGasOfPrivateCallsSuffices(t *testing.T) {
 	_, x, port := servingPrivate(t)
-	x.result, x.needs = private.Result{GasUsed: 32_000}, 60_000
+	x.result, x.needs = wire.Result{GasUsed: 32_000}, 60_000
 	if response := rpctest.Call(t, port, "eth_estimateGas", fmt.Sprintf(`[{"to":"%v"}]`, contract)); response != `"result":"0x101d0"` {
 		t.Error(response)
 	}
@@ -102,7 +102,7 @@ func TestGasOfPrivateCallsSuffices(t *testing.T) {
 func TestRevertErrorsMatchGeth(t *testing.T) {
 	_, x, port := servingPrivate(t)
 	reason := common.FromHex("0x08c379a0000000000000000000000000000000000000000000000000000000000000002000000000000000000000000000000000000000000000000000000000000000026e6f000000000000000000000000000000000000000000000000000000000000")
-	x.result = private.Result{Err: vm.ErrExecutionReverted, Revert: reason}
+	x.result = wire.Result{Err: vm.ErrExecutionReverted, Revert: reason}
 	call := fmt.Sprintf(`[{"from":"%v","to":"%v","privateFor":["%s"]}]`, alice, contract, keys[1])
 	expected := fmt.Sprintf(`"error":{"code":3,"message":"execution reverted: no","data":"%v"}`, hexutil.Bytes(reason))
 	for _, method := range []string{"eth_call", "eth_estimateGas", "eth_sendTransaction", "eth_fillTransaction"} {
@@ -110,11 +110,11 @@ func TestRevertErrorsMatchGeth(t *testing.T) {
 			t.Error(method, response)
 		}
 	}
-	x.result = private.Result{Err: vm.ErrExecutionReverted}
+	x.result = wire.Result{Err: vm.ErrExecutionReverted}
 	if response := rpctest.Call(t, port, "eth_call", call); response != `"error":{"code":3,"message":"execution reverted","data":"0x"}` {
 		t.Error(response)
 	}
-	x.result = private.Result{Err: vm.ErrOutOfGas}
+	x.result = wire.Result{Err: vm.ErrOutOfGas}
 	if response := rpctest.Call(t, port, "eth_call", call); response != `"error":{"code":-32000,"message":"out of gas"}` {
 		t.Error(response)
 	}

@@ -12,7 +12,8 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // A receiptFunc turns geth's receipt into the client's. It returns nil if the client is to get none.
@@ -76,7 +77,7 @@ func (api *API) mergedReceipt(ctx context.Context, public json.RawMessage) (any,
 }
 
 // showReceipt returns a receipt as the request's URL shows it. receipt is nil for a public transaction.
-func (api *API) showReceipt(ctx context.Context, public json.RawMessage, receipt *private.Receipt) (any, error) {
+func (api *API) showReceipt(ctx context.Context, public json.RawMessage, receipt *wire.Receipt) (any, error) {
 	if receipt != nil {
 		chain, err := viewedChain(ctx)
 		return api.merge(public, chain.Numbered(receipt), 0), err
@@ -115,7 +116,7 @@ func (api *API) blockReceipts(ctx context.Context, list gjson.Result) (_ any, er
 	receipts := make([]any, len(all))
 	for i, each := range all {
 		public := json.RawMessage(each.Raw)
-		var receipt *private.Receipt
+		var receipt *wire.Receipt
 		if own.View == nil || !own.chain.IsOrdered(own.Block) {
 			receipt, _, err = api.privateResult(ctx, public)
 		} else {
@@ -134,7 +135,7 @@ func (api *API) blockReceipts(ctx context.Context, list gjson.Result) (_ any, er
 }
 
 // ownResult is privateResult for the chain of a final group, which waits for no other group.
-func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMessage) (*private.Receipt, error) {
+func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMessage) (*wire.Receipt, error) {
 	receipt, err := own.Receipt(common.HexToHash(gjson.GetBytes(public, "transactionHash").Str), own.Block)
 	if err != nil || receipt != nil && own.chain.Shows(receipt) {
 		return receipt, err
@@ -147,17 +148,17 @@ func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMes
 
 // privateResult returns the executor's receipt for one of geth's, or nil if this node is no party. The view is nil if the
 // executor has never seen the transaction.
-func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*private.Receipt, *private.View, error) {
+func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wire.Receipt, *ledger.View, error) {
 	fields := gjson.GetManyBytes(public, "transactionHash", "to")
 	hash, to, block := common.HexToHash(fields[0].Str), common.HexToAddress(fields[1].Str), blockOf(public)
 	if api.public.Contains(to) && !api.isPrivate(to) {
 		return nil, nil, nil
 	}
-	scope := private.Scope{Transaction: &hash}
+	scope := ledger.Scope{Transaction: &hash}
 	view, err := api.gate.Enter(ctx, block, scope, 0)
 	if err != nil {
 		// A transaction with v 37 or 38 is its own marker. Other transactions must not wait for the executor.
-		if to != private.MarkerAddress {
+		if to != wire.MarkerAddress {
 			if has, err := api.hasHashAsData(ctx, hash); !has || err != nil {
 				return nil, nil, err
 			}
@@ -183,7 +184,7 @@ func (api *API) hasHashAsData(ctx context.Context, hash common.Hash) (bool, erro
 
 // unannounced returns a failed receipt for a transaction that looks like a private call to a final contract, and was published
 // past its parties. Its public receipt would show a success.
-func (api *API) unannounced(ctx context.Context, view *private.View, public json.RawMessage) (*private.Receipt, error) {
+func (api *API) unannounced(ctx context.Context, view *ledger.View, public json.RawMessage) (*wire.Receipt, error) {
 	var tx struct {
 		TransactionHash common.Hash
 		From, To        common.Address
@@ -196,12 +197,12 @@ func (api *API) unannounced(ctx context.Context, view *private.View, public json
 		return nil, err
 	}
 	const reason = "no party's node has announced this transaction, so it does not count: send it with eth_sendRawPrivateTransaction"
-	return &private.Receipt{Transaction: tx.TransactionHash, From: tx.From, To: &tx.To, Reason: reason}, nil
+	return &wire.Receipt{Transaction: tx.TransactionHash, From: tx.From, To: &tx.To, Reason: reason}, nil
 }
 
 // merge puts the results of a private transaction into the receipt of its marker. If the transaction was signed for the group
 // with that chain id, the receipt and its logs get the signer's hash.
-func (api *API) merge(public json.RawMessage, receipt *private.Receipt, chainID uint64) json.RawMessage {
+func (api *API) merge(public json.RawMessage, receipt *wire.Receipt, chainID uint64) json.RawMessage {
 	// Indexers take the difference of cumulativeGasUsed and gasUsed for the gas of the earlier transactions.
 	publicGas, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "gasUsed").Str)
 	cumulativeGas, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "cumulativeGasUsed").Str)

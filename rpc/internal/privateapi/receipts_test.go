@@ -10,13 +10,13 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
 func TestMarkerHasPrivateReceipt(t *testing.T) {
 	fake, x, port := servingPrivate(t)
-	others, to := fake.Results, private.MarkerAddress
+	others, to := fake.Results, wire.MarkerAddress
 	fake.Results = func(method, params string) string {
 		switch method {
 		case "eth_getTransactionReceipt":
@@ -33,9 +33,9 @@ func TestMarkerHasPrivateReceipt(t *testing.T) {
 	if response := rpctest.Call(t, port, "eth_getPrivateTransactionReceipt", ofMarker); response != `"result":null` {
 		t.Error("not a party:", response)
 	}
-	x.receipt = &private.Receipt{Contract: &contract, GasUsed: 7, Reason: "it may not", Logs: []*types.Log{{Address: contract, Index: 1 << 20}}}
+	x.receipt = &wire.Receipt{Contract: &contract, GasUsed: 7, Reason: "it may not", Logs: []*types.Log{{Address: contract, Index: 1 << 20}}}
 	filled, _ := types.MustSignNewTx(owner, types.LatestSignerForChainID(big.NewInt(7)), &types.DynamicFeeTx{
-		ChainID: big.NewInt(7), To: &private.MarkerAddress,
+		ChainID: big.NewInt(7), To: &wire.MarkerAddress,
 	}).MarshalBinary()
 	for method, params := range map[string]string{
 		"eth_getTransactionReceipt":        ofMarker,

@@ -20,7 +20,8 @@ import (
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // A transaction that a user signs for a private URL becomes the payload, and the node signs its marker. The user's
@@ -119,7 +120,7 @@ func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block 
 	}
 	scope := g.nonces()
 	if api.isPrivate(account) {
-		scope = private.Scope{Addresses: []common.Address{account}, ReadsState: true}
+		scope = ledger.Scope{Addresses: []common.Address{account}, ReadsState: true}
 	}
 	view, err := api.enter(ctx, &block, scope)
 	if err != nil {
@@ -287,7 +288,7 @@ func (api *API) isPending(ctx context.Context, g *group, account common.Address,
 }
 
 // signedIn returns the user's transaction in a payload, and its signer. It returns nil if the payload has none.
-func signedIn(t *private.Transaction) (*types.Transaction, common.Address) {
+func signedIn(t *wire.Transaction) (*types.Transaction, common.Address) {
 	tx := new(types.Transaction)
 	if len(t.Signed) == 0 || tx.UnmarshalBinary(t.Signed) != nil {
 		return nil, common.Address{}

@@ -19,6 +19,7 @@ import (
 	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/permissions"
 	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 const markerGas = 40_000 // a marker needs at most 23,560
@@ -117,7 +118,7 @@ func (api *API) sendPrepared(ctx context.Context, args *txArgs, alias *outbox.Al
 }
 
 // deliver is [private.Sender.Prepare] with the errors for a client.
-func (api *API) deliver(ctx context.Context, t *private.Transaction, p *parties) (private.MarkerFunc, error) {
+func (api *API) deliver(ctx context.Context, t *wire.Transaction, p *parties) (private.MarkerFunc, error) {
 	markerFor, err := api.Prepare(ctx, t, p.from, p.to)
 	if err != nil {
 		return nil, notSent(err)
@@ -133,7 +134,7 @@ func (api *API) deliver(ctx context.Context, t *private.Transaction, p *parties)
 
 // markerData delivers a transaction whose marker the client sends itself, and returns the marker's data.
 func (api *API) markerData(ctx context.Context, args *txArgs, nonce uint64) ([]byte, error) {
-	if err := api.outbox.CheckRole(ctx, args.From, permissions.Call{To: &private.MarkerAddress}); err != nil { // the last moment to refuse
+	if err := api.outbox.CheckRole(ctx, args.From, permissions.Call{To: &wire.MarkerAddress}); err != nil { // the last moment to refuse
 		return nil, err
 	}
 	sent := args.Transaction
@@ -153,7 +154,7 @@ func (api *API) markerData(ctx context.Context, args *txArgs, nonce uint64) ([]b
 func (api *API) marker(args *txArgs, nonce *hexutil.Uint64, payloadHash []byte) map[string]json.RawMessage {
 	marker := map[string]json.RawMessage{}
 	for name, value := range map[string]any{
-		"from": args.From, "to": private.MarkerAddress, "data": hexutil.Bytes(payloadHash), "nonce": nonce, "gas": hexutil.Uint64(markerGas),
+		"from": args.From, "to": wire.MarkerAddress, "data": hexutil.Bytes(payloadHash), "nonce": nonce, "gas": hexutil.Uint64(markerGas),
 	} {
 		marker[name], _ = json.Marshal(value)
 	}

@@ -14,7 +14,7 @@ import (
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // privateMark is what GoQuorum's clients add to v, which is 27 or 28, in the signature of a private transaction.
@@ -57,7 +57,7 @@ func decodeRawTx(req *jsonrpc.Request) (*types.Transaction, error) {
 	return tx, nil
 }
 
-func isMarker(to *common.Address) bool { return to != nil && *to == private.MarkerAddress }
+func isMarker(to *common.Address) bool { return to != nil && *to == wire.MarkerAddress }
 
 // sendRawPrivate answers eth_sendRawPrivateTransaction.
 //
@@ -160,7 +160,7 @@ func argsOf(tx *types.Transaction) (*txArgs, error) {
 		return nil, refuse("invalid sender: %v", err)
 	}
 	gas := hexutil.Uint64(tx.Gas())
-	return &txArgs{Transaction: private.Transaction{From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: tx.Data()}, gas: &gas}, nil
+	return &txArgs{Transaction: wire.Transaction{From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: tx.Data()}, gas: &gas}, nil
 }
 
 // addToV returns a copy of a legacy transaction with another v.
@@ -180,7 +180,7 @@ func (api *API) prepareStored(ctx context.Context, args *txArgs) error {
 	}
 	if filled != nil && !filled.Raw {
 		return refuse("this payload is from eth_fillTransaction: sign the transaction with the recipient (to) that it "+
-			"returned, %v", private.MarkerAddress)
+			"returned, %v", wire.MarkerAddress)
 	}
 	if args.Data, err = api.Stored(ctx, args.Data); err != nil {
 		return notSent(err)
@@ -199,7 +199,7 @@ func (api *API) checkFilled(ctx context.Context, args *txArgs) error {
 	}
 	if filled == nil || filled.Raw {
 		return refuse("the data of a transaction to %v is the hash that eth_fillTransaction returned on this node",
-			private.MarkerAddress)
+			wire.MarkerAddress)
 	}
 	if same, err := api.namesAll(ctx, args.parties, filled.Parties); err != nil {
 		return notSent(err)
@@ -240,7 +240,7 @@ func (api *API) signTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 			}
 			delete(args.fields, "input")
 			args.fields["data"], _ = json.Marshal(hexutil.Bytes(payloadHash))
-			args.fields["to"], _ = json.Marshal(private.MarkerAddress)
+			args.fields["to"], _ = json.Marshal(wire.MarkerAddress)
 		}
 		return api.geth.SignTransaction(ctx, args.fields)
 	}, nil
@@ -248,7 +248,7 @@ func (api *API) signTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 
 // refill returns the hash of the payload to sign for a filled transaction. GoQuorum's payloads hold only the data, so its
 // clients may change the other fields before they sign. The data is delivered again in that case.
-func (api *API) refill(ctx context.Context, args *txArgs, filled *private.Transaction) ([]byte, error) {
+func (api *API) refill(ctx context.Context, args *txArgs, filled *wire.Transaction) ([]byte, error) {
 	if err := api.resolveNames(ctx, args.parties); err != nil {
 		return nil, err
 	}

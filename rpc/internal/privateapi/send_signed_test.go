@@ -12,7 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
@@ -78,7 +78,7 @@ func TestFilledTransactionsAreSignedAndSent(t *testing.T) {
 		!strings.Contains(got[0], `"to":"0x000000000000000000000000000000000000007a"`) {
 		t.Error(got)
 	}
-	for to, expected := range map[common.Address]string{private.MarkerAddress: "result", public: "sign the transaction with the recipient"} {
+	for to, expected := range map[common.Address]string{wire.MarkerAddress: "result", public: "sign the transaction with the recipient"} {
 		raw, _ := signedWith(t, 0, &to, payloadHash(5))
 		response := rpctest.Call(t, port, "eth_sendRawPrivateTransaction", fmt.Sprintf(`["%s",{"privateFor":["%s"]}]`, raw, keys[1]))
 		if !strings.Contains(response, expected) || x.signed != nil {

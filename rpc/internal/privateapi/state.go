@@ -12,14 +12,14 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 // slotFormat matches the slots that geth accepts. Clients write them with and without leading zeros.
 var slotFormat = regexp.MustCompile(`^(0[xX])?[0-9a-fA-F]{0,64}$`)
 
 // A stateFunc reads from a private contract as it was after the view's block.
-type stateFunc func(view *private.View, contract common.Address) (any, error)
+type stateFunc func(view *ledger.View, contract common.Address) (any, error)
 
 // readState returns the route of a method whose parameters are an address and a block.
 func (api *API) readState(read stateFunc) methods.Route {
@@ -35,7 +35,7 @@ func (api *API) readState(read stateFunc) methods.Route {
 
 func (api *API) routeState(address common.Address, block *rpc.BlockNumberOrHash, read stateFunc) methods.Handler {
 	return api.routeContract(address, func(ctx context.Context) (any, error) {
-		view, err := api.enter(ctx, block, private.Scope{Addresses: []common.Address{address}, ReadsState: true})
+		view, err := api.enter(ctx, block, ledger.Scope{Addresses: []common.Address{address}, ReadsState: true})
 		if err != nil {
 			return nil, passPublic(err)
 		}
@@ -49,18 +49,18 @@ func (api *API) transactionCount(req *jsonrpc.Request) (methods.Handler, error) 
 	if !api.isPrivate(common.HexToAddress(req.FirstParam().Str)) {
 		return nil, nil
 	}
-	return api.readState(func(view *private.View, contract common.Address) (any, error) {
+	return api.readState(func(view *ledger.View, contract common.Address) (any, error) {
 		nonce, err := view.Nonce(contract, view.Block)
 		return hexutil.Uint64(nonce), err
 	})(req)
 }
 
-func code(view *private.View, contract common.Address) (any, error) {
+func code(view *ledger.View, contract common.Address) (any, error) {
 	code, err := view.Code(contract, view.Block)
 	return hexutil.Bytes(code), err
 }
 
-func storageRoot(view *private.View, contract common.Address) (any, error) {
+func storageRoot(view *ledger.View, contract common.Address) (any, error) {
 	return view.StorageRoot(contract, view.Block)
 }
 
@@ -91,7 +91,7 @@ func (api *API) storageAt(req *jsonrpc.Request) (methods.Handler, error) {
 		!slotFormat.MatchString(slot) {
 		return nil, nil // geth says what is wrong with it
 	}
-	return api.routeState(address, block, func(view *private.View, contract common.Address) (any, error) {
+	return api.routeState(address, block, func(view *ledger.View, contract common.Address) (any, error) {
 		return view.Storage(contract, common.HexToHash(slot), view.Block)
 	}), nil
 }

@@ -9,7 +9,7 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/subscription"
 )
 
@@ -92,7 +92,7 @@ func (api *API) streamLogs(ctx context.Context, cursor *logCursor, heads *geth.S
 					return err
 				}
 				for _, log := range block.LogsOn(chain, cursor.query.Addresses) {
-					if private.Matches(log, cursor.query.Addresses, cursor.query.Topics) {
+					if ledger.Matches(log, cursor.query.Addresses, cursor.query.Topics) {
 						notify(log)
 					}
 				}

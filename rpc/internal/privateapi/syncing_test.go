@@ -9,7 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
@@ -69,7 +69,7 @@ func TestSyncingNodeRefusesWhatItCannotJudge(t *testing.T) {
 func TestSyncingNodeSendsWhatIsSurelyPublic(t *testing.T) {
 	_, x, port := servingPrivate(t)
 	x.syncing, x.born = true, 10
-	for _, to := range []common.Address{public, alice, private.MarkerAddress} {
+	for _, to := range []common.Address{public, alice, wire.MarkerAddress} {
 		if text := rpctest.Call(t, port, "eth_sendRawTransaction", rawCall(to)); !strings.Contains(text, markerTx.Hex()) {
 			t.Errorf("%v: %s", to, text)
 		}

@@ -12,7 +12,9 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -36,7 +38,7 @@ type creation struct {
 }
 
 // add remembers the contract that a transaction creates, if any.
-func (c creations) add(t *private.Transaction) {
+func (c creations) add(t *wire.Transaction) {
 	if t.To != nil {
 		return
 	}
@@ -91,7 +93,7 @@ func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
 			return err
 		}
 	}
-	if _, err := api.enter(ctx, nil, addresses(to)); err != private.ErrPublic {
+	if _, err := api.enter(ctx, nil, addresses(to)); err != ledger.ErrPublic {
 		return err
 	}
 	if isPending {
@@ -127,13 +129,13 @@ func (api *API) isAccount(ctx context.Context, address common.Address) bool {
 }
 
 // isKnownAccount reports whether an address is a member's own account, or has signed a transaction for one of this node's groups.
-func (api *API) isKnownAccount(ctx context.Context, view *private.View, address common.Address) bool {
+func (api *API) isKnownAccount(ctx context.Context, view *ledger.View, address common.Address) bool {
 	members, _ := api.Members(ctx)
 	if slices.ContainsFunc(members, func(m tm.Member) bool { return m.Account != nil && *m.Account == address }) {
 		return true
 	}
 	groups, _ := api.Groups(ctx, view.Block)
-	return slices.ContainsFunc(groups, func(g *private.Group) bool {
+	return slices.ContainsFunc(groups, func(g *statedb.Group) bool {
 		next, err := view.GroupNonce(g.Parties, address, view.Block)
 		return err == nil && next > g.FirstNonce
 	})
@@ -161,7 +163,7 @@ func (api *API) checkPublicTarget(ctx context.Context, to *common.Address, data 
 		return nil
 	}
 	if len(data) > 0 && !api.isPrivate(*to) {
-		err := unlessPublic(api.enter(ctx, nil, private.Scope{Addresses: []common.Address{*to}, Publishes: true}))
+		err := unlessPublic(api.enter(ctx, nil, ledger.Scope{Addresses: []common.Address{*to}, Publishes: true}))
 		if err != nil && !api.isPrivate(*to) {
 			return notSent(fmt.Errorf("this node cannot tell yet whether %v is a private contract: %w", to, err))
 		}

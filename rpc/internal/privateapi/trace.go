@@ -19,7 +19,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // defaultTraceTimeout is geth's (eth/tracers/api.go).
@@ -49,7 +49,7 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 	}, nil
 }
 
-func placeOf(receipt *private.Receipt, hash common.Hash) *tracers.Context {
+func placeOf(receipt *wire.Receipt, hash common.Hash) *tracers.Context {
 	return &tracers.Context{
 		BlockHash: receipt.BlockHash, BlockNumber: new(big.Int).SetUint64(receipt.Block), TxIndex: int(receipt.Index), TxHash: hash,
 	}
@@ -130,7 +130,7 @@ func (u *privateURL) traceCalls(ctx context.Context, block uint64, calls []group
 
 // frameWithoutCode returns callTracer's result for a transaction that ran no code, such as a message. Indexers need one for
 // each transaction.
-func frameWithoutCode(receipt *private.Receipt, tx json.RawMessage) map[string]any {
+func frameWithoutCode(receipt *wire.Receipt, tx json.RawMessage) map[string]any {
 	frame := map[string]any{
 		"type": "CALL", "from": receipt.From, "to": receipt.To, "input": gjson.GetBytes(tx, "input").Str, "value": "0x0",
 		"gas": gjson.GetBytes(tx, "gas").Str, "gasUsed": hexutil.Uint64(receipt.GasUsed),

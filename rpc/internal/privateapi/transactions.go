@@ -16,7 +16,8 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // payloadHashLength is the length of the hash by which transaction managers know a payload.
@@ -36,7 +37,7 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
 		}
 		return err
 	}
-	if private.ReasonOf(enter(0)) == "" {
+	if ledger.ReasonOf(enter(0)) == "" {
 		return nil
 	}
 	var pending *struct{}
@@ -47,7 +48,7 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
 }
 
 // payloadWith returns the payload with a hash. It returns nil only if the gate confirms that it is not missing.
-func (api *API) payloadWith(ctx context.Context, hash []byte, enter func() error) (*private.Transaction, error) {
+func (api *API) payloadWith(ctx context.Context, hash []byte, enter func() error) (*wire.Transaction, error) {
 	if payload, err := api.Payload(ctx, hash); payload != nil || err != nil {
 		return payload, err
 	}
@@ -63,7 +64,7 @@ func (api *API) enterFor(ctx context.Context, tx json.RawMessage) (err error) {
 	if u := urlOf(ctx); u != nil {
 		_, err = u.enter(ctx, block, executionTimeout)
 	} else {
-		_, err = api.gate.Enter(ctx, block, private.Scope{Transaction: &hash}, executionTimeout)
+		_, err = api.gate.Enter(ctx, block, ledger.Scope{Transaction: &hash}, executionTimeout)
 	}
 	return err
 }
@@ -87,7 +88,7 @@ func (api *API) lookUp(ctx context.Context, method string, hash common.Hash) (re
 
 // payloadOf returns the private transaction of a marker, as geth describes it. It returns nil if the transaction is no marker,
 // or if this node is no party.
-func (api *API) payloadOf(ctx context.Context, tx json.RawMessage) (*private.Transaction, error) {
+func (api *API) payloadOf(ctx context.Context, tx json.RawMessage) (*wire.Transaction, error) {
 	var marker struct {
 		To    *common.Address
 		Input hexutil.Bytes
@@ -167,7 +168,7 @@ func (api *API) findRawByAlias(ctx context.Context, req *jsonrpc.Request, respon
 }
 
 // targetFields returns the sender, the recipient and the gas of a private transaction, as changes to its marker.
-func targetFields(payload *private.Transaction) jsonrpc.Fields {
+func targetFields(payload *wire.Transaction) jsonrpc.Fields {
 	changes := jsonrpc.Fields{"to": payload.To, "gas": hexutil.Uint64(payload.Gas)}
 	if tx, sender := signedIn(payload); tx != nil {
 		changes["from"] = sender
@@ -201,7 +202,7 @@ func (api *API) privateTransaction(req *jsonrpc.Request) (methods.Handler, error
 			return nil, nil
 		}
 		hash = common.HexToHash(gjson.GetBytes(public, "hash").Str)
-		view, err := api.gate.Enter(ctx, blockOf(public), private.Scope{Transaction: &hash}, executionTimeout)
+		view, err := api.gate.Enter(ctx, blockOf(public), ledger.Scope{Transaction: &hash}, executionTimeout)
 		if err != nil {
 			return nil, err
 		}
@@ -224,7 +225,7 @@ func (api *API) quorumPayload(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the hash of a payload has 64 bytes: it is the input of the transaction")
 	}
 	return func(ctx context.Context) (any, error) {
-		payload, err := api.payloadWith(ctx, hash, func() error { return unlessPublic(api.enter(ctx, nil, private.Scope{AllGroups: true})) })
+		payload, err := api.payloadWith(ctx, hash, func() error { return unlessPublic(api.enter(ctx, nil, ledger.Scope{AllGroups: true})) })
 		if payload == nil {
 			return hexutil.Bytes{}, err
 		}

@@ -15,7 +15,8 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 )
 
 // mayPublish matches the methods that send a transaction, or return one for the client to send.
@@ -89,7 +90,7 @@ func publicTable(root *methods.Table) *methods.Table {
 
 // advisePublic tells a reader of whole blocks at the plain URL how it can go on while a group is held.
 func advisePublic(ctx context.Context, err error) error {
-	if urlOf(ctx) != nil || private.ReasonOf(err) != private.ReasonHeld {
+	if urlOf(ctx) != nil || ledger.ReasonOf(err) != ledger.ReasonHeld {
 		return err
 	}
 	return fmt.Errorf("%w. The URL %s has the public chain alone, and waits for no group", err, publicPath)
@@ -97,7 +98,7 @@ func advisePublic(ctx context.Context, err error) error {
 
 // parseURL reads the part of a path after /private/.
 func parseURL(rest string) (*privateURL, error) {
-	if digits, isGroup := strings.CutPrefix("/private/"+rest, private.GroupPrefix); isGroup && !isKey(rest) {
+	if digits, isGroup := strings.CutPrefix("/private/"+rest, statedb.GroupPrefix); isGroup && !isKey(rest) {
 		id, err := strconv.ParseUint(digits, 10, 64)
 		if err != nil {
 			return nil, refuse("a group's URL ends with its chain id in decimal, as `quorumkit private list` shows it")

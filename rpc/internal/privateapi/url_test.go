@@ -16,14 +16,14 @@ import (
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
 var (
 	publicChainID = params.MergedTestChainConfig.ChainID
 	groupChainID  = big.NewInt(1<<50 + 2)
-	groupPath     = private.GroupPrefix + groupChainID.String()
+	groupPath     = statedb.GroupPrefix + groupChainID.String()
 	firstNonce    = uint64(1 << 52)
 )
 

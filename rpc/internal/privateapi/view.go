@@ -16,11 +16,12 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // Each URL shows one consistent chain, because indexers compare blocks, receipts and logs. A private URL shows its group's
-// transactions in the place of their markers. All other private transactions are markers; private.GroupChain says which logs it lists.
+// transactions in the place of their markers. All other private transactions are markers; statedb.GroupChain says which logs it lists.
 
 type urlKey struct{}
 
@@ -31,10 +32,10 @@ func urlOf(ctx context.Context) *privateURL {
 }
 
 // viewedChain returns the chain of the URL that a request was sent to.
-func viewedChain(ctx context.Context) (private.GroupChain, error) {
+func viewedChain(ctx context.Context) (statedb.GroupChain, error) {
 	u := urlOf(ctx)
 	if u == nil {
-		return private.GroupChain{}, nil
+		return statedb.GroupChain{}, nil
 	}
 	g, err := u.knownGroup(ctx)
 	if err == nil {
@@ -42,7 +43,7 @@ func viewedChain(ctx context.Context) (private.GroupChain, error) {
 	} else if u.listed == nil { // a party that has left can still read the past
 		err = nil
 	}
-	return private.GroupChain{ID: u.groupID}, err
+	return statedb.GroupChain{ID: u.groupID}, err
 }
 
 // registerView adds the methods that show the group's chain.
@@ -68,7 +69,7 @@ func (u *privateURL) registerView(table *methods.Table) {
 }
 
 // knownGroup returns the URL's group after the last block that has run. Unlike group, it does not wait.
-func (u *privateURL) knownGroup(ctx context.Context) (*private.Group, error) {
+func (u *privateURL) knownGroup(ctx context.Context) (*statedb.Group, error) {
 	if u.listed != nil {
 		return u.api.groupOf(ctx, u.listed, u.api.Block())
 	}
@@ -78,7 +79,7 @@ func (u *privateURL) knownGroup(ctx context.Context) (*private.Group, error) {
 // A groupCall is a private transaction that a user has signed for a group, or one without a signature of its own, whose group
 // only its payload tells.
 type groupCall struct {
-	*private.Receipt
+	*wire.Receipt
 	signed *types.Transaction // may be nil
 	view   groupView
 }
@@ -132,7 +133,7 @@ func (u *privateURL) describe(ctx context.Context, call groupCall, marker json.R
 }
 
 func isToMarker(tx json.RawMessage) bool {
-	return common.HexToAddress(gjson.GetBytes(tx, "to").Str) == private.MarkerAddress
+	return common.HexToAddress(gjson.GetBytes(tx, "to").Str) == wire.MarkerAddress
 }
 
 // describeStored is describe for a transaction that was signed with v 37 or 38, as web3js-quorum does. It is its own marker, and
@@ -154,7 +155,7 @@ func (u *privateURL) describeStored(ctx context.Context, call groupCall, tx json
 }
 
 // ownPayload returns the private transaction of a marker, or nil unless its parties had the group's chain id at the time.
-func (u *privateURL) ownPayload(ctx context.Context, marker json.RawMessage) (*private.Transaction, error) {
+func (u *privateURL) ownPayload(ctx context.Context, marker json.RawMessage) (*wire.Transaction, error) {
 	payload, err := u.api.payloadOf(ctx, marker)
 	if payload == nil || err != nil {
 		return nil, err
@@ -174,7 +175,7 @@ func (u *privateURL) ownPayload(ctx context.Context, marker json.RawMessage) (*p
 }
 
 // withCall returns a marker with the sender, recipient, gas and data of its private transaction.
-func withCall(marker json.RawMessage, payload *private.Transaction) json.RawMessage {
+func withCall(marker json.RawMessage, payload *wire.Transaction) json.RawMessage {
 	changes := targetFields(payload)
 	changes["input"] = hexutil.Bytes(payload.Data)
 	return jsonrpc.WithFields(marker, changes)

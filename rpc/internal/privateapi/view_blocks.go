@@ -14,7 +14,8 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 )
 
 // usualExecutionTime is how long a request for a new block waits for the executor before it looks through the block's
@@ -66,11 +67,11 @@ func (api *API) showBlock(ctx context.Context, block gjson.Result) (any, error) 
 	}
 	// Public blocks must not depend on the executor, so only its next block is worth waiting for.
 	isNext := number == api.Block()+1
-	enter := func(patience time.Duration) (*private.View, error) {
+	enter := func(patience time.Duration) (*ledger.View, error) {
 		if isNext {
 			api.gate.Enter(ctx, number, lists, patience)
 		}
-		return api.gate.Enter(ctx, number, private.Scope{WholeBlock: true}, 0)
+		return api.gate.Enter(ctx, number, ledger.Scope{WholeBlock: true}, 0)
 	}
 	view, err := enter(usualExecutionTime)
 	if err != nil {
@@ -79,7 +80,7 @@ func (api *API) showBlock(ctx context.Context, block gjson.Result) (any, error) 
 		}
 		view, err = enter(executionTimeout)
 	}
-	var results private.Block
+	var results statedb.Block
 	if err == nil {
 		results, err = view.Results(number)
 	}

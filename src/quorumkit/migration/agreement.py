@@ -23,7 +23,7 @@ from quorumkit.util.reporting import Progress
 
 MAX_PAUSE = 3.0
 """Seconds after which a waiting member looks again without a new block, as a party may have become reachable."""
-_OTHER_STATE = "this node has staged"  # rpc/internal/private/import.go
+_OTHER_STATE = "this node has staged"  # rpc/internal/private/changes/import.go
 
 
 class Agreement:

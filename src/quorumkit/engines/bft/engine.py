@@ -82,7 +82,7 @@ _LOG_INDEX = Path("data/log-index")
 
 _RESTORED_AT = PRIVATE_STATE / "restored-at"
 """File with the hash of the last block of a restored network. The JSON-RPC server undoes the private transactions of
-later blocks, which a node had run before its turn in the backup came (rpc/internal/private/restored.go)."""
+later blocks, which a node had run before its turn in the backup came (private/ledger/restored.go in `rpc`)."""
 
 _PREIMAGES = "--cache.preimages"
 """Makes geth store the addresses and storage keys behind its hashes. Without them, the state can be exported and

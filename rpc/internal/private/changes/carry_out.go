@@ -1,0 +1,254 @@
+package changes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// ChangeTasks returns a task for each approved change of parties that lacks a decision.
+func (k *Keeper) ChangeTasks() (tasks []task) {
+	identity := k.manager.LastIdentity()
+	now, done := k.Inspect()
+	defer done()
+	for address, p := range now.Extensions {
+		if !p.IsTagged || !wire.Overlaps(identity.Keys, p.Voters()) {
+			continue
+		}
+		id, what := p.ID(address), fmt.Sprintf("the change of parties %v cannot be carried out", address)
+		if change, ok := k.Registry.Change(id); ok {
+			h := &statedb.Handover{Proposal: p, Address: address, Block: change.At.Block()}
+			carriers := h.Witnesses()
+			if change.Handover == nil && h.IsOrphaned(identity) {
+				carriers = h.After()
+			}
+			if wire.Overlaps(identity.Keys, carriers) && k.awaitsSnapshot(h, change) {
+				carry := func(ctx context.Context) error { return k.handOver(ctx, h) }
+				tasks = append(tasks, task{crypto.Keccak256Hash(id[:]), what, k.turnAmong(carriers), carry})
+			}
+			continue
+		}
+		if change, err := now.ChangeState(address, identity); change != ledger.ChangeApproved && err == nil {
+			continue
+		}
+		// The new parties become a final group first, which only they can do and see.
+		first := p.After()
+		t := task{id, what, k.turnAmong(slices.Concat(first, wire.Without(p.Voters(), first...))), func(ctx context.Context) error {
+			if wire.Overlaps(identity.Keys, first) {
+				if err := k.makeFinal(ctx, first, common.Address{}); err != nil {
+					return err
+				}
+			}
+			return k.applyApproved(ctx, p, address)
+		}}
+		tasks = append(tasks, t)
+	}
+	return tasks
+}
+
+func (k *Keeper) applyApproved(ctx context.Context, p *wire.Proposal, address common.Address) error {
+	m := k.chain.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: k.Block(), Proposal: address, Change: p.ID(address)}, p.Parties(), p.Absent())
+	m.SetFlag(wire.FlagBefore, p.Before)
+	m.SetFlag(wire.FlagAfter, p.After())
+	addProposal := func() (err error) {
+		m.Decision.Attachment, err = statedb.Attach(ctx, k.manager, m.Parties, p.Encode())
+		return err
+	}
+	return k.decide(ctx, m, addProposal, func() bool {
+		_, ok := k.Registry.Change(m.Decision.Change)
+		return ok
+	})
+}
+
+var errNotApproved = errors.New("this node knows no such approved change")
+
+func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) error {
+	identity, address := k.manager.LastIdentity(), m.Decision.Proposal
+	p := k.ProposalAt(&address)
+	if p == nil || !p.IsTagged || p.ID(address) != m.Decision.Change || !p.Fits(m) {
+		return errNotApproved
+	}
+	state, done := k.LatestState()
+	defer done()
+	if outcome, err := state.Slot(address, statedb.OutcomeSlot); outcome != statedb.Approved || err != nil {
+		return cmp.Or(err, errNotApproved)
+	}
+	if wire.Overlaps(identity.Keys, p.After()) && !k.Registry.Standing(wire.PartiesHash(p.After())).IsFinal() {
+		return errors.New("the new parties are no final group yet")
+	}
+	if _, isDecided := k.Registry.Change(m.Decision.Change); isDecided {
+		return errors.New("the change has been carried out")
+	}
+	now, release := k.Inspect()
+	isHeld := now.Holds[wire.PartiesHash(p.Before)].At != 0 || now.Changing.Precede(p)
+	release()
+	if isHeld {
+		return fmt.Errorf("%w, as the contracts are held", statedb.ErrBehind)
+	}
+	if err := cmp.Or(k.checkNoneTaken(p), k.checkNoCollision(state, p, address)); err != nil {
+		return localError{err}
+	}
+	if isTrial {
+		return nil
+	}
+	if attached, _, err := ledger.ProposalOf(ctx, k.manager, m); attached == nil {
+		return cmp.Or(err, errors.New("the proposal has not arrived"))
+	}
+	return nil
+}
+
+func (k *Keeper) checkNoneTaken(p *wire.Proposal) error {
+	for _, contract := range p.Contracts {
+		if err := k.CheckNotTaken(k.manager.LastIdentity(), p, contract); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces.
+func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, address common.Address) error {
+	identity, network := k.manager.LastIdentity(), k.chain.ChainConfig().ChainID
+	if !p.MovesGroup() {
+		return nil
+	}
+	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), statedb.GroupLeftBehind(p, address).FirstNonce(network)}
+	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
+		if !p.Concerns(parties) && len(identity.Departed(parties)) == 0 && slices.Contains(taken, g.FirstNonce(network)) {
+			return fmt.Errorf("the change would share its nonces with %s: propose it again with --new-chain-id", tm.JoinWithAnd(parties))
+		}
+		return nil
+	})
+}
+
+// awaitsSnapshot reports whether a member still needs the state of a change's contracts.
+func (k *Keeper) awaitsSnapshot(h *statedb.Handover, change statedb.DecidedChange) bool {
+	identity := k.manager.LastIdentity()
+	if k.Registry.Ballot(wire.PartiesHash(h.After()), nil).IsVoid(change.Step()) {
+		return false
+	}
+	return slices.ContainsFunc(wire.Without(h.After(), change.Received...), func(party string) bool {
+		isRenewal := slices.ContainsFunc(h.Proposers(), func(former string) bool { return former != party && identity.PresentKey(former) == party })
+		keys := []string{party}
+		if isRenewal { // its node has the contracts
+			keys = append(keys, h.Before...)
+		}
+		return identity.IsMember(party) && k.Registry.NeedsSnapshot(h, keys)
+	})
+}
+
+// ownSnapshot returns the snapshot that this witness signs for a change, or nil if the change is void.
+func (k *Keeper) ownSnapshot(h *statedb.Handover, state *statedb.State) (*statedb.Snapshot, error) {
+	change, _ := k.Registry.Change(h.ID(h.Address))
+	if !wire.Overlaps(change.Own, h.Witnesses()) {
+		return nil, nil
+	}
+	var ran statedb.StoredBlock // from the same snapshot as the state
+	if _, err := statedb.Load(state.From, wire.Key(wire.BlockKey, wire.Number(h.Block)), &ran); err != nil {
+		return nil, err
+	} else if slices.ContainsFunc(ran.Waiting, func(w statedb.Waiting) bool { return w.At == change.Step() && w.Cause != statedb.CauseState }) {
+		return nil, statedb.ErrBehind
+	}
+	h.IsLeaving = !wire.Overlaps(change.Own, h.After())
+	digest, isKnown, err := h.Digest(state)
+	if err != nil || !isKnown {
+		return nil, cmp.Or(err, errors.New("this node lacks one of the contracts"))
+	} else if digest == (common.Hash{}) {
+		return nil, nil
+	}
+	return &statedb.Snapshot{State: digest}, nil
+}
+
+func (k *Keeper) handOver(ctx context.Context, h *statedb.Handover) error {
+	if err := k.executor.Wait(ctx, h.Block); err != nil {
+		return err
+	}
+	state, done, err := k.At(h.Block)
+	if err != nil {
+		return err
+	}
+	defer done()
+	own, err := k.ownSnapshot(h, state)
+	if err != nil {
+		return err
+	}
+	identity, parties, id := k.manager.LastIdentity(), wire.Union(h.After(), h.Witnesses()), h.ID(h.Address)
+	absent := wire.Without(identity.Departed(parties), identity.Keys...)
+	m := k.chain.NewMotion(wire.Decision{Kind: wire.HandedOver, Block: k.Block(), Change: id}, parties, absent)
+	var addSnapshot func() error
+	if own != nil {
+		m.Decision.Digest = own.Digest()
+		addSnapshot = func() error {
+			source, err := k.Changes.sourceOf(h, state)
+			if err != nil {
+				return err
+			}
+			return own.AttachTo(ctx, k.manager, m, h, source)
+		}
+	}
+	return k.decide(ctx, m, addSnapshot, func() bool {
+		change, ok := k.Registry.Change(id)
+		return ok && !k.awaitsSnapshot(h, change)
+	})
+}
+
+// checkHandover lets a witness sign only its own state. A new party cannot check the state, and relies on all witnesses that are
+// members.
+func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool) error {
+	change, ok := k.Registry.Change(m.Decision.Change)
+	if !ok {
+		return errNotApproved
+	}
+	p, _, err := ledger.ProposalOf(ctx, k.manager, &change.Motion)
+	if p == nil {
+		return cmp.Or(err, statedb.ErrBehind)
+	}
+	h := &statedb.Handover{Proposal: p, Address: change.Content().Proposal, Block: change.At.Block()}
+	endsOrphan := m.Decision.Digest == (common.Hash{}) && h.IsOrphaned(k.manager.LastIdentity())
+	if !slices.Equal(m.Parties, wire.Union(h.After(), h.Witnesses())) || !wire.Overlaps(m.Voters(), h.Witnesses()) && !endsOrphan {
+		return errors.New("a handover needs the new parties, and those that have the state")
+	}
+	expected := m.Decision.Digest
+	if change.Handover != nil {
+		expected = change.Handover.Content().Digest
+	} else if wire.Overlaps(change.Own, h.Witnesses()) {
+		if expected, err = k.ownDigest(h); err != nil {
+			return err
+		}
+	}
+	if expected != m.Decision.Digest {
+		return fmt.Errorf("the parties' states differ at block %d", h.Block)
+	}
+	if change.Handover == nil && expected != (common.Hash{}) { // another group may have got one of the addresses since the change
+		if err := k.checkNoneTaken(p); err != nil {
+			return localError{err}
+		}
+	}
+	if isTrial || expected == (common.Hash{}) {
+		return nil
+	}
+	return k.checkSnapshot(ctx, m, h)
+}
+
+func (k *Keeper) ownDigest(h *statedb.Handover) (digest common.Hash, _ error) {
+	state, done, err := k.At(h.Block)
+	if err != nil {
+		return digest, err
+	}
+	defer done()
+	own, err := k.ownSnapshot(h, state)
+	if own != nil {
+		digest = own.Digest()
+	}
+	return digest, err
+}

@@ -1,0 +1,187 @@
+package ledger
+
+import (
+	"context"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// sharedDigests describes the digests that the transaction manager has. A clean stop stores it, so that the next start need not
+// send the digests of all contracts again.
+type sharedDigests struct {
+	Last   uint64           // the manager's number of the last digest
+	Block  uint64           // head at the stop
+	Unsent []common.Address // contracts whose latest digest was not sent by then
+}
+
+// loadShared takes the sharedDigests out of the store, so that a run that is killed leaves none behind.
+func (a *Agreement) loadShared(directory string) error {
+	shared := new(sharedDigests)
+	if found, err := a.Store.Load(wire.Key(wire.SharedKey), shared); err != nil || !found {
+		return err
+	}
+	// After a restore, the other parties may have digests of blocks that are lost. A higher head is an earlier release's work.
+	if _, err := os.Stat(filepath.Join(directory, RestoredFile)); err != nil && a.Head.Number <= shared.Block {
+		a.shared = shared
+	}
+	return a.Store.Db.Delete(wire.Key(wire.SharedKey), pebble.Sync)
+}
+
+// saveShared stores the sharedDigests after run has returned. Undone blocks may have removed contracts, whose digests the next
+// start withdraws only if it finds nothing stored.
+func (a *Agreement) saveShared() error {
+	if a.shared == nil || a.recovery.rewinds > 0 || len(a.inHeldGroups) > 0 {
+		return nil
+	}
+	unsent := slices.Concat(a.shared.Unsent, slices.Collect(maps.Keys(a.unsent)), slices.Collect(maps.Keys(a.held)))
+	return statedb.Save(a.Store.Db, wire.Key(wire.SharedKey), sharedDigests{a.shared.Last, a.Head.Number, unsent}, pebble.Sync)
+}
+
+// resume schedules the digests that the transaction manager lacks at a start, and reports whether the manager has answered.
+func (a *Agreement) resume(ctx context.Context) bool {
+	numbers, err := a.manager.SendDigests(ctx)
+	if err != nil {
+		return false
+	}
+	a.lockAll()
+	defer a.unlockAll()
+	if a.shared == nil || a.shared.Last != numbers.Last || a.recovery.rewinds > 0 {
+		a.startOver()
+		return true
+	}
+	for _, contract := range a.shared.Unsent {
+		a.changed(contract)
+	}
+	a.shared.Unsent = nil
+	return true
+}
+
+// startOver schedules the digests of all contracts. The caller holds the locks.
+func (a *Agreement) startOver() {
+	a.shared = nil
+	for contract := range a.Contracts {
+		a.changed(contract)
+	}
+}
+
+// noteSent records the manager's answer to a request with digests. It starts over and returns false if the manager has another
+// store than before, as it can restart alone.
+func (a *Agreement) noteSent(numbers tm.DigestNumbers) bool {
+	if a.shared == nil {
+		return true
+	}
+	if numbers.Previous == a.shared.Last {
+		a.shared.Last = numbers.Last
+		return true
+	}
+	a.lockAll()
+	defer a.unlockAll()
+	a.startOver()
+	return false
+}
+
+// sendDigests gives new digests to the transaction manager. If a start cannot tell which digests the manager has, it sends those
+// of all contracts, and then withdraws the digests of an earlier run whose contracts this node no longer has.
+func (a *Agreement) sendDigests(ctx context.Context) {
+	for hasResumed := false; ; {
+		select {
+		case <-a.wake: // at least once in membersPoll, which also repeats failed requests
+		case <-ctx.Done():
+			return
+		}
+		if hasResumed = hasResumed || a.resume(ctx); !hasResumed {
+			continue
+		}
+		a.rLockAll()
+		isCurrent, startClock := a.recovery.isCurrent() && a.Head.Number >= a.Head.Scanned, a.recovery.startClock
+		a.rUnlockAll()
+		if a.sendUnsent(ctx) && isCurrent && a.shared == nil {
+			if numbers, err := a.manager.WithdrawDigests(ctx, startClock); err == nil {
+				a.shared = &sharedDigests{Last: numbers.Last}
+			}
+		}
+	}
+}
+
+// sendUnsent sends all digests that are due, and reports whether it succeeded.
+func (a *Agreement) sendUnsent(ctx context.Context) bool {
+	for {
+		digests, err := a.takeUnsent()
+		if err == nil && len(digests) > 0 {
+			var numbers tm.DigestNumbers
+			if numbers, err = a.manager.SendDigests(ctx, digests...); err == nil && !a.noteSent(numbers) {
+				continue
+			}
+		}
+		if err != nil {
+			a.lockAll()
+			defer a.unlockAll()
+			for _, each := range digests {
+				a.unsent[each.Contract] = true
+			}
+			return false
+		}
+		if len(digests) < maxDigestsPerRequest {
+			return true
+		}
+	}
+}
+
+// takeUnsent removes and returns the next digests to send. It holds back the digest of a contract whose payloads this node may
+// lack, because a wrong digest would stop the contract on the other parties, too.
+func (a *Agreement) takeUnsent() ([]tm.Digest, error) {
+	a.lockAll()
+	defer a.unlockAll()
+	r := &a.recovery
+	var digests []tm.Digest
+	if a.Head.Number < a.Head.Scanned { // blocks are running again, and a later one may overrule them
+		return nil, nil
+	}
+	for contract := range a.unsent {
+		parties, exists := a.Contracts[contract]
+		if former := a.Directory.Undone[contract]; !exists && len(former) > 1 {
+			digests = append(digests, tm.Digest{Contract: contract, Parties: former})
+		}
+		group := wire.PartiesHash(parties)
+		_, isChanging := a.changeOf(contract, a.Head.Number)
+		if isChanging && a.holds[group].At == 0 {
+			group = common.Hash{}
+		}
+		if a.holds[group].At != 0 || isChanging { // only a part of its last block may have run
+			if a.inHeldGroups[group] == nil {
+				a.inHeldGroups[group] = map[common.Address]bool{}
+			}
+			a.inHeldGroups[group][contract] = true
+			delete(a.unsent, contract)
+			continue
+		}
+		if isComplete := a.synced && a.Registry.Standing(group).IsFinal(); exists && !isComplete && !r.isCurrentWith(parties) {
+			a.held[contract] = true
+			delete(a.unsent, contract)
+			continue
+		}
+		// Extensions are not compared: a new party knows those that the other parties have refused.
+		if len(parties) > 1 && a.Extensions[contract] == nil && a.isParty(contract) {
+			value, block, err := statedb.VersionAt(a.Store.Db, wire.Key(wire.DigestKey, contract[:]), a.Head.Number)
+			if err != nil {
+				return digests, err
+			}
+			digests = append(digests, tm.Digest{Contract: contract, Block: block, Digest: common.BytesToHash(value), Parties: parties})
+		}
+		delete(a.unsent, contract)
+		if len(digests) == maxDigestsPerRequest {
+			return digests, nil
+		}
+	}
+	a.unsent = map[common.Address]bool{} // an empty map is as slow to visit as it was when it was full
+	return digests, nil
+}

@@ -1,0 +1,136 @@
+package ledger
+
+import (
+	"context"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// applyChange changes the parties of contracts, at the end of the block with the last approval of a proposal without a tag.
+func (r *blockRun) applyChange(address common.Address) error {
+	opened, err := r.State.Account(address)
+	if err != nil || opened == nil || !opened.IsProposal() { // it may have been displaced
+		return err
+	}
+	p, err := r.State.Proposal(opened)
+	if err != nil {
+		return err
+	}
+	if refusal, err := r.Registry.CheckUntagged(r.State, p); refusal != nil || err != nil || p.IsTagged {
+		return err
+	}
+	identity, err := r.manager.Identity(r.ctx)
+	if err != nil {
+		return err
+	}
+	incoming := &statedb.Takeover{Handover: statedb.Handover{Proposal: p, Address: address, Block: r.block.Number()}, Manager: r.manager, Identity: identity}
+	if p.IsExtension {
+		return incoming.ApplyExtension(r.ctx, r.Results)
+	}
+	isApplied, err := r.State.ApplyOwnCopy(p, address, identity.Keys)
+	if err != nil || !wire.Overlaps(identity.Keys, p.After()) || len(p.Joining()) == 0 {
+		return err
+	}
+	// The state that was handed over is final, also for a present party: that party may have lost earlier payloads that
+	// the remaining parties never had.
+	awaited, err := incoming.Run(r.ctx, r.State)
+	if !isApplied {
+		r.Missing = append(r.Missing, awaited...)
+	}
+	return err
+}
+
+// Since version 4, votes only tell the nodes what their operators want. The change takes effect with a decision that all voters'
+// nodes then sign, so a vote that is withheld cannot move it. A further decision fixes the state that is handed over.
+
+// ProposalOf returns the proposal that a motion applies, or the name of a payload that is missing. Both are nil if the
+// attachment does not fit the motion.
+func ProposalOf(ctx context.Context, manager *tm.Client, m *wire.Motion) (_ *wire.Proposal, missing []byte, _ error) {
+	code, missing, err := statedb.ReadAttachment(ctx, manager, m.Parties, m.Decision.Attachment)
+	p := wire.DecodeProposal(code, nil)
+	if p == nil || !p.IsTagged || p.Validate() != nil || p.ID(m.Decision.Proposal) != m.Decision.Change || !p.Fits(m) {
+		return nil, missing, err
+	}
+	return p, nil, nil
+}
+
+// runDecidedChange applies a change of parties.
+//
+// The change is a step of two groups, and a party of one need not be a party of the other. So a change that has to wait holds
+// only the contracts that it names. It holds whole groups only if it moves their chain id, or if this node has lost a payload
+// that it had when it signed.
+func (r *blockRun) runDecidedChange(d *wire.Decided) error {
+	change, _ := r.Registry.Change(d.Content().Change)
+	step := statedb.Waiting{
+		At: change.Step(), Transaction: d.Transaction, Account: d.Account,
+		Before: d.Motion.Flagged(wire.FlagBefore), After: d.Motion.Flagged(wire.FlagAfter),
+	}
+	for _, group := range step.Concerned() {
+		if g := r.Registry.Standing(group); g.WasOpened() && g.OpenedAt < r.block.Number() {
+			step.Groups = append(step.Groups, group)
+		}
+	}
+	p, missing, err := ProposalOf(r.ctx, r.manager, &d.Motion)
+	if err != nil || p == nil && missing == nil {
+		return err
+	}
+	if step.Name = missing; p == nil {
+		r.Missing = append(r.Missing, missing)
+		_, _, err := r.admit(step)
+		return err
+	}
+	step.Contracts = p.Contracts
+	return r.applyDecided(&statedb.Handover{Proposal: p, Address: d.Content().Proposal, Block: r.block.Number()}, change, step)
+}
+
+func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChange, step statedb.Waiting) error {
+	isVoid, hasVoted, err := r.votesOn(step)
+	if isVoid || err != nil {
+		r.State.SetEffect(h.Proposal, h.Address, statedb.Void)
+		return err
+	}
+	needsSnapshot := r.Registry.NeedsSnapshot(h, change.Own) || wire.Overlaps(change.Own, h.After()) && r.Registry.IsVoidedSince(change)
+	var received *statedb.ReceivedSnapshot
+	switch {
+	case r.held[wire.PartiesHash(h.Before)].At != 0 || r.changing.Precede(h.Proposal):
+		step.Cause = statedb.CauseGroup
+	case needsSnapshot && change.Handover == nil:
+		step.Cause, step.Groups = statedb.CauseState, []common.Hash{wire.PartiesHash(h.After())}
+		// A witness needs its own result, in order to sign the snapshot.
+		if _, err := r.State.ApplyOwnCopy(h.Proposal, h.Address, change.Own); err != nil {
+			return err
+		}
+	case needsSnapshot && change.Handover.Content().Digest != common.Hash{}:
+		if received, step.Name, err = statedb.ReceiveSnapshot(r.ctx, r.manager, &change.Handover.Motion, h); err != nil {
+			return err
+		}
+	}
+	switch {
+	case step.Name != nil:
+		step.Cause = statedb.CausePayload
+	case hasVoted && step.Cause != statedb.CauseState:
+		step.Cause = statedb.CauseVote
+	case step.Cause != "" && !h.MovesGroup():
+		step.Groups = nil
+	}
+	switch {
+	case step.Cause != "":
+		return r.wait(step)
+	case !needsSnapshot:
+		_, err = r.State.ApplyOwnCopy(h.Proposal, h.Address, change.Own)
+	case received == nil:
+		r.State.SetEffect(h.Proposal, h.Address, statedb.Void)
+	default:
+		err = received.Adopt(r.State, received.Contracts)
+		if !h.IsImport() && !wire.Overlaps(change.Own, h.Before) {
+			for _, contract := range h.Contracts {
+				r.State.SetWitnesses(contract, h.Witnesses())
+			}
+		}
+	}
+	return err
+}

@@ -1,0 +1,106 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/tracing"
+	"github.com/ethereum/go-ethereum/params"
+
+	"quorumkit.invalid/rpc/internal/private/evm"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// Call runs a transaction on the state after a block and discards its changes. A call to a private contract has the parties
+// that the contract had then. Any other call sees what its parties see, or all this node's contracts if it has no parties.
+func (r *Reader) Call(ctx context.Context, t *wire.Transaction, block uint64) (*wire.Result, error) {
+	return r.TraceCall(ctx, t, block, nil)
+}
+
+// TraceCall is Call with a tracer, which may be nil.
+func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint64, tracer *tracing.Hooks) (*wire.Result, error) {
+	// Whether a proposal or a vote has an effect depends on the party that sends it, which Prepare checks.
+	if t.Message || r.ProposalAt(t.To) != nil || t.To == nil && wire.DecodeProposal(t.Data, nil) != nil {
+		return &wire.Result{GasUsed: params.TxGas}, nil
+	}
+	state, done, err := r.At(block)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	call := *t
+	call.Version, call.Parties = wire.Version3, wire.Union(t.Parties) // a call changes nothing, so it may read groups that are not final
+	if call.To != nil {
+		contract, err := state.Account(*call.To)
+		if err == nil && contract != nil {
+			call.Parties, err = state.Parties(contract.Parties)
+		}
+		if err != nil {
+			return nil, err
+		}
+	} else if len(call.Parties) == 0 {
+		return nil, errors.New("a private call needs a private contract or parties")
+	}
+	guard, ran, err := r.chain.Simulate(ctx, state, &call, tracer)
+	if err != nil {
+		return nil, err
+	}
+	result := &wire.Result{GasUsed: ran.UsedGas}
+	if err := r.judgeReads(guard, block); err != nil {
+		return nil, err
+	}
+	if result.Err = r.manager.ErrorWithNames(cmp.Or(guard.Conflict(), guard.Refusal)); result.Err == nil {
+		result.Return, result.Err, result.Revert = ran.Return(), ran.Err, ran.Revert()
+	}
+	return result, nil
+}
+
+// judgeReads applies the gate to the contracts that a call has used, which are known only afterwards.
+func (r *Reader) judgeReads(g *evm.Overlay, block uint64) error {
+	wider, isHeld := r.CurrentHolds().First(block, g.View.Tx.Parties)
+	var used []common.Address
+	for address, contract := range g.View.Visible {
+		if contract != nil {
+			used = append(used, address)
+		} else if change, isWaiting := r.changeFor(address, block, g.View.Tx.Parties); isWaiting {
+			return r.agreement.ErrHeld(change)
+		} else if isHeld && !g.View.Tx.IsTrial && g.MayHideContract(address) {
+			return r.agreement.ErrHeld(wider)
+		}
+	}
+	return r.agreement.Judge(block, Scope{Addresses: used})
+}
+
+// changeFor returns the waiting change that may give some parties a contract at an address.
+func (l *Ledger) changeFor(a common.Address, block uint64, parties []string) (FirstWait, bool) {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	change, isWaiting := l.changeOf(a, block)
+	return change, isWaiting && wire.IsSubset(parties, change.After)
+}
+
+// Trace runs the private transactions of a block again, with the tracers that are given by their markers' hashes. A tracer
+// is not called for a transaction that runs no code: a message, a proposal, a vote, or one that was refused at the start.
+func (r *Reader) Trace(ctx context.Context, block uint64, tracers map[common.Hash]*tracing.Hooks) error {
+	state, done, err := r.At(block)
+	if err != nil {
+		return err
+	}
+	defer done()
+	blocks, err := r.chain.Fetch(ctx, []uint64{block})
+	if err != nil {
+		return err
+	}
+	run := r.newRun(ctx, r.chain, state.From, blocks[0])
+	run.tracers = maps.Clone(tracers)
+	for _, c := range blocks[0].Candidates {
+		if err := run.runCandidate(c); err != nil || len(run.tracers) == 0 {
+			return err
+		}
+	}
+	return fmt.Errorf("the transaction manager lacks a payload of block %d", block)
+}

@@ -1,0 +1,168 @@
+package ledger
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// GroupOf returns the group that these parties have after a block. The parties must be sorted.
+func (r *Reader) GroupOf(parties []string, block uint64) (*statedb.Group, error) {
+	state, done, err := r.At(block)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	return r.chain.GroupIn(state, parties)
+}
+
+// RememberGroup makes GroupWithChainID find the group of these members before it has a contract.
+func (r *Reader) RememberGroup(parties []string) error {
+	hash := wire.PartiesHash(parties)
+	if known, err := statedb.Read(r.Store.Db, wire.Key(wire.PartiesKey, hash[:])); err != nil || known != nil {
+		return err
+	}
+	if departed := r.manager.LastIdentity().Departed(parties); len(departed) > 0 {
+		return nil // they could not receive anything, and a client could fill the disk with such groups
+	}
+	return statedb.Save(r.Store.Db, wire.Key(wire.PartiesKey, hash[:]), parties, pebble.Sync)
+}
+
+// Groups returns the groups that this node is a party of after a block, as far as it knows them.
+func (r *Reader) Groups(ctx context.Context, block uint64) (groups []*statedb.Group, err error) {
+	config, err := r.chain.RequireConfig()
+	if err != nil {
+		return nil, err
+	}
+	identity, err := r.manager.Identity(ctx)
+	if err != nil {
+		return nil, err
+	}
+	state, done, err := r.At(block)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	err = state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
+		groups = append(groups, g.Describe(config.ChainID, parties))
+		return nil
+	})
+	return groups, err
+}
+
+// GroupWithChainID returns the group that has a chain id after a block. It fails unless this node is a party.
+func (r *Reader) GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
+	if parties, ok := r.lastParties.Get(chainID); ok {
+		if g, err := r.GroupOf(parties, block); err != nil || g.ChainID.Uint64() == chainID {
+			return g, err
+		}
+	}
+	groups, err := r.Groups(ctx, block)
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range groups {
+		if g.ChainID.Uint64() == chainID {
+			r.lastParties.Add(chainID, g.Parties)
+			return g, nil
+		}
+	}
+	return nil, fmt.Errorf("this node is no party of a private group with chain id %d, or no longer: `quorumkit private list` "+
+		"shows its groups, and `quorumkit connect --private-for NAME` starts a new one", chainID)
+}
+
+// GroupNonce returns the nonce of an account's next signed transaction for these parties, after a block.
+func (r *Reader) GroupNonce(parties []string, account common.Address, block uint64) (uint64, error) {
+	config, err := r.chain.RequireConfig()
+	if err != nil {
+		return 0, err
+	}
+	state, done, err := r.At(block)
+	if err != nil {
+		return 0, err
+	}
+	defer done()
+	g, err := state.Group(wire.PartiesHash(wire.Union(parties)))
+	if err != nil {
+		return 0, err
+	}
+	return state.Nonce(config.ChainID, g, account)
+}
+
+// ChainOf returns the chain of the group that some parties have now.
+func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
+	state, done := r.LatestState()
+	defer done()
+	chain := statedb.GroupChain{ID: g.ChainID.Uint64()}
+	for group, until := wire.PartiesHash(g.Parties), state.Block; r.Registry.Standing(group).IsFinalAfter(until); {
+		origin, moved, err := statedb.VersionAt(state.From, wire.Key(wire.OriginKey, group[:]), until)
+		if err != nil {
+			return chain, err
+		}
+		chain.Eras = append(chain.Eras, statedb.Era{After: max(moved, r.Registry.Standing(group).FinalAt), Group: group})
+		var earlier common.Hash
+		for _, d := range r.Registry.StepsIn(moved) {
+			before, err := statedb.NewState(state.From, moved-1).Group(wire.PartiesHash(d.Motion.Flagged(wire.FlagBefore)))
+			if err != nil {
+				return chain, err
+			} else if bytes.Equal(before.Origin[:], origin) {
+				earlier = before.Parties
+			}
+		}
+		group, until = earlier, moved-1
+	}
+	return chain, nil
+}
+
+// LogsBefore returns the number that a chain adds to the indexes of a public transaction's logs.
+func (r *Reader) LogsBefore(chain statedb.GroupChain, block uint64, transaction uint) (count uint, err error) {
+	if !chain.IsOrdered(block) {
+		return 0, nil
+	}
+	r.lock.RLock()
+	defer r.lock.RUnlock()
+	found, err := r.resultsOf(block)
+	for _, receipt := range found.receipts {
+		if receipt.Index < transaction && chain.Shows(receipt) {
+			count += uint(len(receipt.Logs))
+		}
+	}
+	return count, err
+}
+
+// numberLogs sets FirstLog in the receipts. It is stored, so that a query for logs needs no public receipts.
+func (r *blockRun) numberLogs() error {
+	isNumbered := func(receipt *wire.Receipt) bool { return len(receipt.Logs) > 0 && receipt.Group != common.Hash{} }
+	var public []hexutil.Bytes
+	if r.block.Header.Bloom != (types.Bloom{}) && slices.ContainsFunc(r.Receipts, isNumbered) {
+		if err := r.machine.Geth.CallContext(r.ctx, &public, "debug_getRawReceipts", r.block.Hash); err != nil || len(public) == 0 {
+			return cmp.Or(err, errors.New("geth lacks the block's receipts"))
+		}
+	}
+	next, publicLogs, ownLogs := 0, 0, map[common.Hash]int{}
+	for _, receipt := range r.Receipts {
+		for ; next < min(int(receipt.Index), len(public)); next++ {
+			var earlier types.Receipt
+			if err := earlier.UnmarshalBinary(public[next]); err != nil {
+				return err
+			}
+			publicLogs += len(earlier.Logs)
+		}
+		if isNumbered(receipt) {
+			receipt.FirstLog = uint(publicLogs + ownLogs[receipt.Group])
+			ownLogs[receipt.Group] += len(receipt.Logs)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,153 @@
+package ledger
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// waitingChanges has the changes of parties that wait, in order. The ledger replaces the list, and never changes it.
+type waitingChanges []FirstWait
+
+// Precede reports whether a change has to wait for one of these.
+func (all waitingChanges) Precede(p *wire.Proposal) bool {
+	return slices.ContainsFunc(all, func(change FirstWait) bool {
+		return change.MayReplace(p.Before) && slices.ContainsFunc(p.Contracts, change.Names)
+	})
+}
+
+// changeOf returns the waiting change that hides an address after a block. The caller holds the lock.
+func (l *Ledger) changeOf(a common.Address, block uint64) (FirstWait, bool) {
+	for _, change := range l.changing {
+		if parties := l.Contracts[a]; change.Covers(block) && change.Names(a) && (parties == nil || l.Left[a] || change.MayReplace(parties)) {
+			return change, true
+		}
+	}
+	return FirstWait{}, false
+}
+
+// waitingAt returns the step at a position if it waits. The caller holds the lock.
+func (l *Ledger) waitingAt(at wire.Position) (step statedb.Waiting, isWaiting bool) {
+	for _, h := range slices.AppendSeq(slices.Clone(l.changing), maps.Values(l.holds)) {
+		if h.At == at {
+			return h.Waiting, true
+		}
+	}
+	return step, false
+}
+
+// FirstWait is the first step of a group that waits.
+type FirstWait struct {
+	statedb.Waiting
+	Parties []string
+	Since   time.Time
+}
+
+// holds has the groups that are held. The ledger replaces the map, and never changes it.
+type holds map[common.Hash]FirstWait
+
+// Covers reports whether the group's state after a block is unknown.
+func (h FirstWait) Covers(block uint64) bool {
+	return h.At != 0 && (h.HoldsPast || h.At.Block() <= block)
+}
+
+// First returns the earliest hold that covers a block, among the groups that have at least these parties.
+func (all holds) First(block uint64, parties []string) (first FirstWait, ok bool) {
+	for _, h := range all {
+		if h.Covers(block) && wire.IsSubset(parties, h.Parties) && (!ok || h.At < first.At) {
+			first, ok = h, true
+		}
+	}
+	return first, ok
+}
+
+func (l *Ledger) CurrentHolds() holds {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return l.holds
+}
+
+// holdOf returns the hold that hides an address after a block. A missing payload may create any contract, or bring back one that
+// this node has left. The caller holds the lock.
+func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
+	if change, isWaiting := l.changeOf(a, block); isWaiting {
+		return change, true
+	}
+	parties, isKnown := l.Contracts[a]
+	if len(l.holds) == 0 || !isKnown || l.Left[a] {
+		return l.holds.First(block, nil)
+	}
+	h := l.holds[wire.PartiesHash(parties)]
+	return h, h.Covers(block)
+}
+
+// loadHolds reads the first waiting step of each group, and the changes that wait. The caller holds the lock.
+func (l *Ledger) loadHolds() error {
+	found, state := holds{}, statedb.NewState(l.Store.Db, l.Head.Number)
+	for from := statedb.UpperBound(wire.Key(wire.WaitingKey, common.Hash{}.Bytes())); from != nil; {
+		start := from
+		from = nil
+		err := statedb.Each(l.Store.Db, wire.Key(wire.WaitingKey), start, func(at, value []byte) (_ bool, err error) {
+			group := common.Hash(at[1:])
+			h := FirstWait{Since: cmp.Or(l.holds[group].Since, time.Now())}
+			if h.Parties, err = state.Parties(group); err == nil {
+				err = rlp.DecodeBytes(value, &h.Waiting)
+			}
+			found[group], from = h, statedb.UpperBound(wire.Key(wire.WaitingKey, group[:]))
+			return false, err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	var changing waitingChanges
+	err := l.Store.EachWaiting(common.Hash{}, func(w statedb.Waiting) bool {
+		change := FirstWait{w, w.After, time.Now()}
+		if i := slices.IndexFunc(l.changing, func(known FirstWait) bool { return known.At == w.At }); i >= 0 {
+			change.Since = l.changing[i].Since
+		}
+		changing = append(changing, change)
+		return true
+	})
+	l.holds, l.changing = found, changing
+	return err
+}
+
+// Describe returns a sentence about a hold.
+func (a *Agreement) Describe(h FirstWait) string {
+	sender := "the account " + h.Account.String()
+	if owner := a.OwnerOf(h.Account); owner != "" {
+		sender = a.manager.Names(owner)[0]
+	}
+	cause := map[string]string{
+		statedb.CausePayload: "this node lacks the payload of %v, which %s sent",
+		statedb.CauseState:   "the parties have not handed over the contracts of the change in %v, which %s sent",
+		statedb.CauseVote:    "this node has voted to void %v, which %s sent, and withdraws that vote as the payload has arrived",
+		statedb.CauseGroup:   "%v, which %s sent, waits for earlier transactions",
+		statedb.CauseNotice:  "%v, which %s sent, waits until this node's operator has answered the change that removed this node",
+	}[h.Cause]
+	subject := "the group of %s is"
+	if len(h.Groups) == 0 {
+		subject = "contracts that go to %s are"
+	}
+	return fmt.Sprintf(subject+" held from block %d: "+cause, a.manager.ListNames(h.Parties), h.At.Block(), h.Transaction, sender)
+}
+
+// Ballot is like that of the registry, and also counts this node's promise.
+func (l *Ledger) Ballot(group common.Hash, own []string) (statedb.Ballot, error) {
+	b := l.Registry.Ballot(group, own)
+	var promised statedb.Promise
+	_, err := l.Journal.Load(wire.Key(wire.PromiseKey, group[:]), &promised)
+	if promised.Number > b.Number {
+		b.Promised, b.Number = statedb.Reach{Span: promised.Span, IsWide: promised.IsWide}, promised.Number
+	}
+	return b, err
+}

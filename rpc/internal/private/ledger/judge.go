@@ -1,0 +1,276 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// Judge applies the gate's rules; see [Guarded].
+func (a *Agreement) Judge(block uint64, scope Scope) error {
+	a.rLockAll()
+	defer a.rUnlockAll()
+	err := a.judgeProgress(block)
+	if err == nil && scope.OnlyNonces {
+		err = a.judgeParties(scope.Parties, block)
+	} else if err == nil && scope.Parties != nil {
+		err = a.judgeGroup(scope.Parties, block)
+	}
+	if err == nil && scope.BeforeImport {
+		err = a.judgeImports(scope.Addresses)
+	}
+	if err == nil && scope.AllGroups {
+		err = a.judgeUnknown(block)
+	}
+	if err == nil && (scope.Transaction != nil || scope.WholeBlock) {
+		err = a.judgeTransactions(scope.Transaction, block)
+	}
+	hasPrivate := len(scope.Addresses) == 0
+	for _, address := range scope.Addresses {
+		if err != nil {
+			return err
+		}
+		if change, isWaiting := a.changeOf(address, block); isWaiting {
+			err = a.ErrHeld(change)
+		} else if _, isPrivate := a.Contracts[address]; !isPrivate {
+			if err = a.judgeUnknown(block); err != nil {
+				err = refusal(ReasonOf(err), "%v may be a private contract, and %v", address, err)
+			}
+		} else if hasPrivate, err = true, a.judgeContract(address, block); err == nil && scope.ReadsState {
+			err = a.judgeHistory(address, block)
+		}
+	}
+	if err == nil && !hasPrivate {
+		return ErrPublic
+	}
+	return err
+}
+
+// KnowsAllContracts reports whether the node has run all blocks that it has seen, and can lack no payload.
+func (a *Agreement) KnowsAllContracts() bool {
+	a.rLockAll()
+	defer a.rUnlockAll()
+	return a.hasRun(a.present) && len(a.holds)+len(a.changing) == 0 && a.judgeUnknown(a.present) == nil
+}
+
+// IsNoParty reports whether the node has caught up once, and has neither contracts nor groups.
+func (l *Ledger) IsNoParty() bool {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return l.hasRun(0) && len(l.Contracts) == 0 && l.Registry.IsEmpty()
+}
+
+// Check applies the gate to the latest state of contracts that this node is about to write or decide on.
+func (a *Agreement) Check(ctx context.Context, scope Scope) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, a.RecoveryWait())
+	defer cancel()
+	a.Await(ctx, func() bool {
+		err = a.Judge(a.Block(), scope)
+		return ReasonOf(err) != ReasonSyncing && (ReasonOf(err) != ReasonHeld || !a.hasNewHold())
+	})
+	return err
+}
+
+// hasNewHold reports whether a hold has begun so recently that its payload is probably on its way.
+func (l *Ledger) hasNewHold() bool {
+	for _, h := range l.CurrentHolds() {
+		if time.Since(h.Since) < l.RecoveryWait() {
+			return true
+		}
+	}
+	return false
+}
+
+// The caller of the following methods holds the locks.
+
+var errFetching = refusal(ReasonSyncing,
+	"this node is behind with its private contracts, and fetches transactions from the other parties: try again in a moment")
+
+func (a *Agreement) judgeProgress(block uint64) error {
+	needed := a.needed(block)
+	switch {
+	case a.hasRun(block):
+		return nil
+	case a.problem != nil:
+		return refusal(ReasonFailed, "private transactions stopped at block %d: %s", a.Head.Number, a.problem)
+	case a.present < a.needed(0):
+		return refusal(ReasonSyncing, "this node has %d of the %d blocks that it had before: try again in a moment", a.present, a.needed(0))
+	case a.Head.Number >= needed:
+		return errFetching
+	}
+	return refusal(ReasonSyncing, "private transactions have run up to block %d of %d: try again in a moment", a.Head.Number, needed)
+}
+
+func (a *Agreement) ErrHeld(h FirstWait) error {
+	return refusal(ReasonHeld, "this node is behind: %s; see `quorumkit status`", a.Describe(h))
+}
+
+// judgeParties refuses while a payload of some parties is missing, or may be.
+func (a *Agreement) judgeParties(parties []string, block uint64) error {
+	group := wire.PartiesHash(parties)
+	switch h := a.holds[group]; {
+	case h.Covers(block):
+		return a.ErrHeld(h)
+	case a.Registry.Standing(group).IsFinal():
+		return a.judgeServed(group)
+	case a.recovery.isBehindAny(parties):
+		return errFetching
+	}
+	return a.checkComplete(parties)
+}
+
+func (a *Agreement) judgeGroup(parties []string, block uint64) error {
+	if err := a.judgeParties(parties, block); err != nil {
+		return err
+	}
+	for _, stopped := range a.stopped(maps.Keys(a.disputed)) {
+		if slices.Equal(a.Contracts[stopped.Contract], parties) {
+			return refusal(ReasonStopped, "the group's contract %v is stopped, so this node may lack some of its events: see "+
+				"`quorumkit status`", stopped.Contract)
+		}
+	}
+	return nil
+}
+
+func (a *Agreement) judgeContract(contract common.Address, block uint64) error {
+	if h, isHeld := a.holdOf(contract, block); isHeld {
+		return a.ErrHeld(h)
+	}
+	err := a.judgeServed(a.groupsUntil(contract, block)...)
+	if a.isParty(contract) {
+		err = cmp.Or(err, a.judgeParties(a.Contracts[contract], block))
+	}
+	if ReasonOf(err) != ReasonSyncing { // the difference may end with the payloads that are on their way
+		err = cmp.Or(a.judgeDigests(contract), err)
+	}
+	return err
+}
+
+// groupsUntil returns the present group of a contract, and the one that it had after a block if the guard has stopped any.
+func (a *Agreement) groupsUntil(contract common.Address, block uint64) []common.Hash {
+	groups := []common.Hash{wire.PartiesHash(a.Contracts[contract])}
+	if len(a.differing) > 0 {
+		if then, _ := statedb.NewState(a.Store.Db, block).Account(contract); then != nil {
+			groups = append(groups, then.Parties)
+		}
+	}
+	return groups
+}
+
+func (a *Agreement) judgeDigests(contract common.Address) error {
+	if found := a.stopped(maps.Values(a.claims[contract])); len(found) > 0 {
+		return refusal(ReasonStopped, "private contract %v is stopped: its state at block %d differs from that of party %s",
+			contract, found[0].Block, a.manager.Describe(found[0].Party))
+	}
+	return nil
+}
+
+// judgeUnknown refuses to say that something does not exist while any payload is missing, or may be.
+func (a *Agreement) judgeUnknown(block uint64) error {
+	if h, isHeld := a.holds.First(block, nil); isHeld {
+		return a.ErrHeld(h)
+	}
+	return cmp.Or(a.judgeServed(), a.checkComplete(a.mayHaveUntagged()))
+}
+
+// judgeTransactions judges the result of one transaction of a block, or of all if tx is nil.
+func (a *Agreement) judgeTransactions(tx *common.Hash, block uint64) error {
+	found, err := a.resultsOf(block)
+	if err != nil {
+		return err
+	}
+	for _, w := range found.waiting {
+		if w.At.IsTransaction() && (tx == nil || w.Transaction == *tx) {
+			return a.ErrHeld(a.holds[w.Groups[0]])
+		}
+	}
+	var receipt *wire.Receipt
+	if tx != nil {
+		receipt = found.receipts[*tx]
+	}
+	for _, h := range a.holds {
+		if h.HoldsPast && block <= h.At.Block() {
+			return a.ErrHeld(h)
+		}
+	}
+	if receipt == nil {
+		return cmp.Or(a.judgeLostReceipts(block), a.checkComplete(a.mayHaveUntagged()))
+	} else if err := a.judgeServed(receipt.Group); err != nil {
+		return err
+	}
+	isFinal := a.Registry.Standing(receipt.Group).IsFinal()
+	if !isFinal && receipt.Status != types.ReceiptStatusSuccessful && (receipt.To == nil || a.Contracts[*receipt.To] == nil) {
+		return a.checkComplete(a.mayHaveUntagged()) // it may have failed for lack of a contract
+	}
+	for _, contract := range receipt.Contracts() {
+		if a.Contracts[contract] == nil || err != nil {
+			continue
+		}
+		if isFinal { // whatever waits after it
+			err = a.judgeDigests(contract)
+		} else {
+			err = a.judgeContract(contract, block)
+		}
+	}
+	return err
+}
+
+// judgeLostReceipts refuses to say that a transaction has no private result, if its block has had some of a group that is stopped.
+func (a *Agreement) judgeLostReceipts(block uint64) error {
+	var entry statedb.ServedBlock
+	if len(a.differing) > 0 {
+		if _, err := a.Journal.Load(wire.Key(statedb.ServedBlockKey, wire.Number(block)), &entry); err != nil {
+			return a.Journal.Blame(err)
+		}
+	}
+	for _, each := range entry.Groups {
+		if err := a.judgeServed(each.Group); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// judgeHistory refuses to show a contract as empty for the time before this node got it.
+func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
+	if block >= a.Head.Number {
+		return nil
+	}
+	if existed, err := statedb.NewState(a.Store.Db, block).Has(wire.Key(wire.AccountKey, contract[:])); existed || err != nil {
+		return err
+	}
+	first, err := a.Store.FirstBlockOf(contract)
+	for address, p := range a.Extensions {
+		if err != nil || !p.Names(contract) {
+			continue
+		}
+		_, changed, failure := statedb.VersionAt(a.Store.Db, wire.Key(wire.SlotKey, address[:], statedb.OutcomeSlot[:]), first)
+		if change, ok := a.Registry.Change(p.ID(address)); ok {
+			changed = change.At.Block()
+		}
+		if err = failure; changed == first {
+			return refusal(ReasonNoHistory, "this node got the private contract %v in block %d, and does not have its earlier states", contract, first)
+		}
+	}
+	return err
+}
+
+// judgeImports refuses if this node has imported one of some contracts, or any if none is named.
+func (a *Agreement) judgeImports(named []common.Address) error {
+	for _, p := range a.Extensions {
+		for _, contract := range p.Contracts[:min(len(p.Imports), len(p.Contracts))] {
+			if a.Contracts[contract] != nil && (len(named) == 0 || slices.Contains(named, contract)) {
+				return refusal(ReasonNoHistory, "the private contract %v came from another chain", contract)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,141 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/evm"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// learn adds a block's decisions to the registry, before the block runs. Some of them concern earlier blocks. If this node has
+// run those in another way, as it can while it rebuilds its state, they are undone.
+func (x *Executor) learn(ctx context.Context, b *statedb.Fetched) error {
+	for _, d := range b.Decisions {
+		if isAdmitted, err := x.admit(ctx, d); err != nil {
+			return err
+		} else if !isAdmitted {
+			continue
+		}
+		x.resumeFrom = 1
+		// Undo before the decision is stored: a process that is killed between the two does both again.
+		counted := x.Registry.Add(d)
+		err := cmp.Or(x.reopenVoided(counted), x.undoConflicts(counted))
+		if err == nil {
+			err = x.Store.SaveDecision(d)
+		}
+		if err != nil {
+			return evm.Fatal{Cause: err} // the registry is ahead of the store
+		}
+	}
+	return nil
+}
+
+func (x *Executor) undoConflicts(d *wire.Decided) error {
+	group := wire.PartiesHash(d.Motion.Parties)
+	switch content := d.Content(); {
+	case content.Kind == wire.OpenNew:
+		first, err := x.FirstUntaggedUse(d.Motion.Parties, 0)
+		return errors.Join(err, x.undoFor(d, first))
+	case content.Kind == wire.Checkpoint:
+		if err := x.Store.Db.Set(wire.Key(wire.RelevantKey, wire.Number(content.Block)), nil, pebble.NoSync); err != nil {
+			return err
+		}
+		own, err := x.SnapshotOfGroup(d.Motion.Parties, content.Block)
+		if err != nil {
+			return err
+		} else if content.Block > x.Head.Number || x.holds[group].Covers(content.Block) {
+			return x.undoFrom(content.Block)
+		} else if own.Digest() != content.Digest {
+			return x.undoFor(d, content.Block)
+		}
+		first, err := x.FirstUntaggedUse(d.Motion.Parties, content.Block)
+		return errors.Join(err, x.Store.SaveList(&statedb.MarkerList{Group: group, Block: content.Block, Markers: own.Markers}), x.undoFor(d, first))
+	case content.Kind == wire.VoidVote && d.IsOwn() && !x.Registry.WasVoidedBefore(group, content.Span.First, d.At.Block()):
+		if h, isHeld := x.holds[group]; !isHeld || h.At > content.Span.First {
+			return x.undoFor(d, content.Span.First.Block())
+		}
+	case content.Kind == wire.Acceptance, content.Kind == wire.Objection:
+		return x.undoForAnswer(d)
+	}
+	return nil
+}
+
+// undoFor undoes a block and all after it because of a decision. It does nothing for 0.
+func (x *Executor) undoFor(d *wire.Decided, block uint64) error {
+	if block == 0 || block > x.Head.Number {
+		return nil
+	}
+	if err := x.noteOverruled(d, block); err != nil {
+		return err
+	}
+	return x.undoFrom(block)
+}
+
+// lastUndecided returns the last block up to a given one whose results depend on no later decision. A vote, for instance, decides
+// about earlier blocks, so these have to run again if the vote is lost with its chain.
+func (x *Executor) lastUndecided(block uint64) (uint64, error) {
+	err := statedb.EachBackward(x.Store.Db, wire.Key(wire.DecisionKey), statedb.UpperBound(wire.Key(wire.DecisionKey)), func(_, value []byte) (bool, error) {
+		var d wire.Decided
+		if err := rlp.DecodeBytes(value, &d); err != nil || d.At.Block() <= block {
+			return false, err
+		}
+		var first uint64
+		switch content := d.Content(); content.Kind {
+		case wire.Checkpoint:
+			first = content.Block
+		case wire.VoidVote:
+			first = content.Span.First.Block()
+		case wire.Acceptance, wire.Objection:
+			first = wire.Position(content.Number).Block()
+		case wire.HandedOver:
+			if change, ok := x.Registry.Change(content.Change); ok {
+				first = change.At.Block()
+			}
+		}
+		if first > 0 {
+			block = min(block, first-1)
+		}
+		return true, nil
+	})
+	return block, err
+}
+
+// forgetDecisions deletes the decisions after a block, as the chain has other blocks there now.
+func (x *Executor) forgetDecisions(after uint64) error {
+	db := x.Store.Db
+	if err := db.DeleteRange(wire.Key(wire.DecisionKey, wire.PositionOf(after+1, 0).Bytes()), statedb.UpperBound(wire.Key(wire.DecisionKey)), pebble.Sync); err != nil {
+		return err
+	}
+	if err := x.Registry.Load(db); err != nil {
+		return err
+	}
+	return statedb.Each(db, wire.Key(wire.ListedKey), nil, func(at, group []byte) (bool, error) {
+		if x.Registry.Standing(common.Hash(group)).IsFinal() {
+			return true, nil
+		}
+		return true, db.Delete(at, pebble.NoSync)
+	})
+}
+
+// admit checks a record whole. Verifying it takes time for each party that it names, so that comes last.
+func (x *Executor) admit(ctx context.Context, d *wire.Decided) (bool, error) {
+	trusted, hasEffect := x.Registry.WouldCount(d)
+	if !hasEffect || trusted.IsNotice() && !x.mayConcernContracts(d) {
+		return false, nil
+	}
+	if isOfThisChain, err := x.Chain.IsOfThisChain(ctx, d.Content()); !isOfThisChain || err != nil {
+		return false, err
+	}
+	verified, err := x.Manager.OpenRecord(ctx, d.Record)
+	if verified != nil {
+		d.Secret, d.Record = verified.Secret, nil
+	}
+	return verified != nil, err
+}

@@ -1,0 +1,92 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// RestoredFile is the file in the store's directory in which `quorumkit restore` names the last block of a backup's chain.
+const RestoredFile = "restored-at"
+
+// undoAfterBackup undoes the blocks that a restored network has lost. A backup copies one node after the other, so the
+// private state of most nodes is newer than the backup's chain, which continues with other blocks.
+func (x *Executor) undoAfterBackup(ctx context.Context) error {
+	path := filepath.Join(x.Store.Path, RestoredFile)
+	content, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	hash := strings.TrimSpace(string(content))
+	var last *types.Header
+	if err := x.geth.CallContext(ctx, &last, "eth_getHeaderByHash", hash); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	if last == nil {
+		return fmt.Errorf("geth does not have the last block of the backup yet, %s", hash)
+	}
+	number := last.Number.Uint64()
+	if err = cmp.Or(x.promiseLostVotes(ctx, number), x.forgetServed(number)); err == nil && max(x.Head.Number, x.Head.Scanned) > number {
+		err = x.rollBack(min(number, x.Head.Number), true)
+	}
+	if err != nil {
+		return err
+	}
+	return os.Remove(path)
+}
+
+// leaveChainAfter undoes the blocks after one. It takes several steps, so the file lets a process that is killed finish them.
+func (x *Executor) leaveChainAfter(ctx context.Context, last common.Hash) error {
+	if err := os.WriteFile(filepath.Join(x.Store.Path, RestoredFile), []byte(last.Hex()), 0o600); err != nil {
+		return err
+	}
+	return x.undoAfterBackup(ctx)
+}
+
+// lostVotes is more than the number of votes that a node can have cast in a group on a chain that was lost.
+const lostVotes = 1 << 32
+
+// promiseLostVotes takes the node to have voted on all that holds it. It may have done so on the lost chain, with the hash of a block
+// that remains, and another party can send such a vote again. So the node withdraws it before it runs one of these steps.
+func (x *Executor) promiseLostVotes(ctx context.Context, last uint64) error {
+	identity, err := x.Manager.Identity(ctx)
+	if err != nil {
+		return err
+	}
+	for _, group := range x.Registry.Opened() {
+		votes, err := x.Ballot(group, identity.Keys)
+		if err != nil {
+			return err
+		}
+		// The state may be newer than the chain, and then has the votes themselves.
+		firsts := []wire.Position{x.holds[group].At, votes.Open.First, votes.Promised.First}
+		for _, each := range votes.Voided {
+			if each.In > last {
+				firsts = append(firsts, each.First)
+			}
+		}
+		if firsts = slices.DeleteFunc(firsts, func(at wire.Position) bool { return at == 0 || at.Block() > last }); len(firsts) == 0 {
+			continue
+		}
+		promised := statedb.Promise{Number: votes.Number + lostVotes, Span: wire.Span{First: slices.Min(firsts), Last: wire.PositionOf(last, wire.LastStep)}, IsWide: true}
+		if err := statedb.Save(x.Journal.Db, wire.Key(wire.PromiseKey, group[:]), promised, pebble.Sync); err != nil {
+			return x.Journal.Blame(err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,312 @@
+package ledger
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/evm"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// The rule to write once: what a node has served of a final group never changes. The protocol is meant to ensure that, and this
+// guard catches what it has missed. The journal has digests of each block's results. The gate lets nothing through that has not
+// been added to the journal or compared with it, and a group whose results differ stops until the operator acknowledges that.
+//
+// Only a replaced chain, and a void that this node has voted for, change the journal without the operator.
+
+func fingerprintOf(values ...any) statedb.Fingerprint {
+	text, _ := rlp.EncodeToBytes(values)
+	return statedb.Fingerprint(crypto.Keccak256(text))
+}
+
+// finalResults returns the results that the final groups have in a block.
+func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock) (map[common.Hash]statedb.ServedGroup, error) {
+	results, digests := map[common.Hash]statedb.ServedGroup{}, map[common.Hash][]any{}
+	for _, r := range found.Receipts {
+		// The reason is left out, as another release of geth may word it differently.
+		each := results[r.Group]
+		each.Receipts = append(each.Receipts, statedb.ServedReceipt{Index: r.Index, Result: fingerprintOf(r.Transaction, r.From, r.Contract, r.Status, r.GasUsed, r.Logs, r.Revert)})
+		results[r.Group] = each
+	}
+	state := statedb.NewState(l.Store.Db, block)
+	for _, changed := range found.Changed {
+		if changed[0] != wire.DigestKey {
+			continue
+		}
+		address, _ := statedb.ContractOf(changed)
+		digest, digestErr := state.Read(changed)
+		earlier, earlierErr := statedb.ReadAt(l.Store.Db, changed, block-1)
+		contract, err := state.Account(address)
+		if err = errors.Join(err, digestErr, earlierErr); err != nil {
+			return nil, err
+		} else if contract != nil && !bytes.Equal(digest, earlier) { // a block that has run in parts may have changed it back
+			digests[contract.Parties] = append(digests[contract.Parties], digest)
+		}
+	}
+	for group, all := range digests {
+		results[group] = statedb.ServedGroup{Receipts: results[group].Receipts, Contracts: fingerprintOf(all...)}
+	}
+	for _, step := range found.Waiting {
+		for _, group := range step.Concerned() {
+			results[group] = statedb.ServedGroup{Receipts: results[group].Receipts, IsOpen: true}
+		}
+	}
+	maps.DeleteFunc(results, func(group common.Hash, _ statedb.ServedGroup) bool {
+		return !l.Registry.Standing(group).IsFinalAfter(block - 1)
+	})
+	return results, nil
+}
+
+// checkBlock compares a block's results with the journal, and adds the new ones. The acknowledged groups get their present results.
+func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowledged ...common.Hash) error {
+	results, err := x.finalResults(block, found)
+	if err != nil {
+		return err
+	}
+	var entry statedb.ServedBlock
+	wasServed := block <= x.lastServed.Number
+	if wasServed {
+		if _, err := x.Journal.Load(wire.Key(statedb.ServedBlockKey, wire.Number(block)), &entry); err != nil {
+			return x.Journal.Blame(err)
+		}
+	}
+	served := map[common.Hash]statedb.ServedGroup{}
+	for _, each := range entry.Groups {
+		served[each.Group], results[each.Group] = each, results[each.Group]
+	}
+	entry = statedb.ServedBlock{Hash: cmp.Or(found.Hash, entry.Hash)}
+	for _, group := range slices.SortedFunc(maps.Keys(results), common.Hash.Cmp) {
+		before, now := served[group], results[group]
+		now.Group, now.WrittenAt = group, max(block, x.Head.Number)
+		switch {
+		case !wasServed || slices.Contains(acknowledged, group):
+		case !before.AgreesWith(now):
+			if err := x.stopGroup(group, block); err != nil {
+				return err
+			}
+			now, now.Group = before, group
+		case !before.IsOpen || now.IsOpen && len(now.With(before).Receipts) == len(before.Receipts): // nothing is new
+			now, now.Group = before, group
+		default:
+			now = now.With(before)
+		}
+		entry.Groups = append(entry.Groups, now)
+	}
+	if len(entry.Groups) == 0 {
+		return nil
+	}
+	return x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(statedb.ServedBlockKey, wire.Number(block)), entry, pebble.NoSync))
+}
+
+func (x *Executor) stopGroup(group common.Hash, block uint64) error {
+	x.lock.Lock()
+	defer x.lock.Unlock()
+	if first, isStopped := x.differing[group]; isStopped && first <= block {
+		return nil
+	}
+	x.differing[group] = block
+	fmt.Printf("WARN %s\n", x.describeDifference(group, block).Text)
+	return x.saveChecked(pebble.Sync)
+}
+
+// saveChecked stores the last block that agrees with the journal, so that the next start finds the differences again.
+func (x *Executor) saveChecked(options *pebble.WriteOptions) error {
+	agreed := x.checked
+	for _, block := range x.differing {
+		agreed = min(agreed, block-1)
+	}
+	return statedb.Save(x.Store.Db, wire.Key(wire.CheckedKey), agreed, options)
+}
+
+// isAtNewBlock reports whether the next block can be checked at once. While a node catches up or runs blocks again, a later block may
+// have a decision about an earlier one, so it checks them when it has run them all.
+func (x *Executor) isAtNewBlock(block uint64) bool {
+	return x.synced && x.checked == x.Head.Number && block > max(x.Head.Scanned, x.lastServed.Number)
+}
+
+// checkUpToHead checks the blocks that have run since the last check, and those of the groups that the operator has acknowledged.
+func (x *Executor) checkUpToHead(ctx context.Context) error {
+	x.lock.Lock()
+	from, acknowledged := x.checked+1, slices.Collect(maps.Keys(x.acknowledged))
+	for _, group := range acknowledged {
+		from = min(from, cmp.Or(x.differing[group], from))
+	}
+	x.lock.Unlock()
+	if from > x.Head.Number && acknowledged == nil {
+		return nil
+	}
+	header, err := evm.HeaderAt(ctx, x.geth, x.Head.Number)
+	if err = cmp.Or(err, x.forgetReplacedBlocks(ctx)); err != nil {
+		return err
+	}
+	check := func(block uint64, found *statedb.StoredBlock) (bool, error) {
+		if block > x.Head.Number {
+			return false, nil
+		}
+		return true, cmp.Or(ctx.Err(), x.checkBlock(block, found, acknowledged...))
+	}
+	err = statedb.Each(x.Journal.Db, wire.Key(statedb.ServedBlockKey), wire.Key(statedb.ServedBlockKey, wire.Number(from)), func(at, _ []byte) (bool, error) {
+		if found, err := statedb.Read(x.Store.Db, wire.Key(wire.BlockKey, at[1:])); found != nil || err != nil {
+			return true, err
+		}
+		return check(binary.BigEndian.Uint64(at[1:]), new(statedb.StoredBlock)) // all its results are gone
+	})
+	first := max(from, x.Registry.FirstFinalBlock())
+	if x.lastServed.Number > 0 {
+		first = from
+	}
+	err = cmp.Or(err, statedb.Each(x.Store.Db, wire.Key(wire.BlockKey), wire.Key(wire.BlockKey, wire.Number(first)), func(at, value []byte) (bool, error) {
+		var found statedb.StoredBlock
+		if err := rlp.DecodeBytes(value, &found); err != nil {
+			return false, err
+		}
+		return check(binary.BigEndian.Uint64(at[1:]), &found)
+	}))
+	if err != nil {
+		return err
+	}
+	x.lock.Lock()
+	defer x.lock.Unlock()
+	for _, group := range acknowledged {
+		delete(x.differing, group)
+		delete(x.acknowledged, group)
+	}
+	defer x.wakeWaiters()
+	return x.noteChecked(statedb.Head{Number: x.Head.Number, Hash: header.Hash()})
+}
+
+// noteChecked lets the gate serve up to a block. The caller holds the lock.
+func (x *Executor) noteChecked(to statedb.Head) error {
+	x.checked, x.lastServed = to.Number, to
+	return errors.Join(x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(statedb.LastServedKey), to, pebble.NoSync)), x.saveChecked(pebble.NoSync))
+}
+
+// forgetReplacedBlocks finds out whether the chain was replaced while the private state was being built again.
+func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
+	isOnChain := func(block uint64, hash common.Hash) (bool, error) {
+		header, err := evm.HeaderAt(ctx, x.geth, block)
+		return err == nil && header.Hash() == hash, err
+	}
+	if isSame, err := isOnChain(x.lastServed.Number, x.lastServed.Hash); isSame || err != nil || x.lastServed.Hash == (common.Hash{}) {
+		return err
+	}
+	var last uint64
+	err := statedb.EachBackward(x.Journal.Db, wire.Key(statedb.ServedBlockKey), statedb.UpperBound(wire.Key(statedb.ServedBlockKey)), func(at, value []byte) (bool, error) {
+		var entry statedb.ServedBlock
+		if err := rlp.DecodeBytes(value, &entry); err != nil {
+			return false, x.Journal.Blame(err)
+		}
+		isSame, err := isOnChain(binary.BigEndian.Uint64(at[1:]), entry.Hash)
+		if isSame {
+			last = binary.BigEndian.Uint64(at[1:])
+		}
+		return !isSame, err
+	})
+	if err != nil {
+		return err
+	}
+	return x.forgetServed(last)
+}
+
+// forgetServed deletes the journal's results after a block, as the chain has other blocks there now. Results of earlier blocks that
+// were written later may rest on a decision that is lost too, so they are open again.
+func (x *Executor) forgetServed(after uint64) error {
+	if after >= x.lastServed.Number {
+		return nil
+	}
+	batch := x.Journal.Db.NewBatch()
+	defer batch.Close()
+	err := x.Journal.Reopen(batch, 0, func(each statedb.ServedGroup) bool { return each.WrittenAt > after })
+	batch.DeleteRange(wire.Key(statedb.ServedBlockKey, wire.Number(after+1)), statedb.UpperBound(wire.Key(statedb.ServedBlockKey)), nil)
+	if err = errors.Join(err, statedb.Save(batch, wire.Key(statedb.LastServedKey), statedb.Head{Number: after}, nil)); err == nil {
+		err = batch.Commit(pebble.Sync)
+	}
+	if err == nil {
+		x.lock.Lock()
+		defer x.lock.Unlock()
+		x.lastServed = statedb.Head{Number: after}
+	}
+	return x.Journal.Blame(err)
+}
+
+// reopenVoided lets results change if a vote has ended that this node's operator has cast against a step that the node had served.
+// That concerns the vote's group from there on, and the smaller groups, which may have read it.
+func (x *Executor) reopenVoided(d *wire.Decided) error {
+	group := wire.PartiesHash(d.Motion.Parties)
+	var promised statedb.Promise
+	_, err := x.Journal.Load(wire.Key(wire.PromiseKey, group[:]), &promised)
+	if err != nil || promised.Served == 0 || !x.Registry.Ballot(group, nil).IsVoid(promised.Served) {
+		return x.Journal.Blame(err)
+	}
+	batch := x.Journal.Db.NewBatch()
+	defer batch.Close()
+	err = x.Journal.Reopen(batch, promised.Served.Block(), func(each statedb.ServedGroup) bool {
+		return wire.IsSubset(x.Registry.Standing(each.Group).Parties, d.Motion.Parties)
+	})
+	if promised.Served = 0; err == nil {
+		err = errors.Join(statedb.Save(batch, wire.Key(wire.PromiseKey, group[:]), promised, nil), batch.Commit(pebble.Sync))
+	}
+	return x.Journal.Blame(err)
+}
+
+// describeDifference returns the incident of a group whose results differ from the journal from a block on.
+func (x *Executor) describeDifference(group common.Hash, block uint64) statedb.Incident {
+	name := "the group " + group.String()
+	if parties := x.Registry.Standing(group).Parties; parties != nil {
+		name = x.Manager.ListNames(parties)
+	}
+	text := fmt.Sprintf("running block %d again has given other results for %s than this node has served, so it has stopped their "+
+		"contracts; once that is acknowledged, it serves the new results", block, name)
+	return statedb.Incident{ID: crypto.Keccak256Hash([]byte(IncidentDiffers), group[:], wire.Number(block)), Kind: IncidentDiffers, Block: block, Text: text}
+}
+
+// differences returns the incidents of the guard, by group.
+func (x *Executor) differences() map[common.Hash]statedb.Incident {
+	x.lock.RLock()
+	defer x.lock.RUnlock()
+	all := map[common.Hash]statedb.Incident{}
+	for group, block := range x.differing {
+		all[group] = x.describeDifference(group, block)
+	}
+	return all
+}
+
+// acceptDifference has the node serve a group's present results, and waits until it does.
+func (x *Executor) acceptDifference(ctx context.Context, group common.Hash) error {
+	x.lock.Lock()
+	x.acknowledged[group] = true
+	x.lock.Unlock()
+	Wake(x.wake)
+	isDone := func() bool {
+		x.lock.RLock()
+		defer x.lock.RUnlock()
+		return !x.acknowledged[group]
+	}
+	if !x.Await(ctx, isDone) {
+		return ctx.Err()
+	}
+	return nil
+}
+
+// judgeServed refuses if the guard has stopped one of some groups, or any if none is given. The caller holds the lock.
+func (l *Ledger) judgeServed(groups ...common.Hash) error {
+	for group, block := range l.differing {
+		if len(groups) == 0 || slices.Contains(groups, group) {
+			return refusal(ReasonStopped, "a private group is stopped, as its results in block %d differ from those that this node has "+
+				"served: see `quorumkit status`", block)
+		}
+	}
+	return nil
+}

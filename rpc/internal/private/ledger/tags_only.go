@@ -1,0 +1,80 @@
+package ledger
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// The rule of isolation needs an end of the payloads without tags. Any member can deliver one late, for a group that it has made
+// up, and all later blocks then run again. So a node stops taking them for good once all members run version 4 and all its groups
+// are final, which in a new network is from its first block on. The markers that have counted until then keep counting, so that a rebuilt state is the same.
+
+// noteUntaggedNeeded notes the time if payloads without tags are still needed. It returns the time from which they can end.
+func (x *Executor) noteUntaggedNeeded() (time.Time, error) {
+	isUnused, err := x.Store.HasNoMarkers()
+	if err != nil || x.needsUntagged(isUnused) {
+		x.UntaggedNeeded = time.Now()
+		return x.UntaggedNeeded.Add(time.Hour), err
+	} else if isUnused {
+		return x.UntaggedNeeded, nil
+	}
+	return x.UntaggedNeeded.Add(UntaggedQuiet), nil // the last ones may still be on their way
+}
+
+// EndUntagged ends the payloads without tags before the latest block runs, if nothing has needed them since before that block's
+// time. An older block may belong to a chain that geth is still fetching, and that needs them later.
+func (x *Executor) EndUntagged(next *statedb.Fetched) error {
+	if x.Journal.IsTagsOnly.Load() || next.Number() <= x.Head.Scanned {
+		return nil
+	}
+	end, err := x.noteUntaggedNeeded()
+	if err != nil || int64(next.Header.Time) < end.Unix() || time.Now().Before(end) {
+		return err
+	}
+	err = x.Store.Records(x.Head.Number, func(_ uint64, found *statedb.StoredBlock) (more bool, err error) {
+		for _, receipt := range found.Receipts {
+			if receipt.Group == (common.Hash{}) {
+				err = errors.Join(err, x.Journal.Db.Set(wire.Key(statedb.HasRunKey, receipt.Transaction[:]), []byte{1}, pebble.NoSync))
+			}
+		}
+		for _, step := range found.Waiting {
+			err = errors.Join(err, x.Journal.Db.Set(wire.Key(statedb.HasRunKey, step.Transaction[:]), []byte{1}, pebble.NoSync))
+		}
+		return true, x.Journal.Blame(err)
+	})
+	if err == nil {
+		err = x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(statedb.TagsOnlyKey), true, pebble.Sync))
+	}
+	x.Journal.IsTagsOnly.Store(err == nil)
+	return err
+}
+
+// needsUntagged reports whether a member may still send payloads without tags, or may have some that this node lacks.
+func (x *Executor) needsUntagged(isUnused bool) bool {
+	// A member can claim any version, so a new network does not ask.
+	members, isNew := x.Manager.LastIdentity().Members, isUnused && x.ExcludesEarlier != nil && x.ExcludesEarlier()
+	isOutdated := func(m tm.Member) bool { return m.IsMember && m.Version < wire.Version4 }
+	if !isNew && (len(members) == 0 || slices.ContainsFunc(members, isOutdated)) || len(x.NotFinal()) > 0 {
+		return true
+	}
+	x.Agreement.rLockAll()
+	defer x.Agreement.rUnlockAll()
+	now := x.inspectLocked()
+	for address, p := range x.Extensions {
+		if p.IsTagged {
+			continue
+		}
+		if change, err := now.ChangeState(address, x.Manager.LastIdentity()); err != nil || change == ChangeOpen || change == ChangeApproved {
+			return true
+		}
+	}
+	return !isUnused && !(x.hasRun(x.Head.Number) && x.Agreement.recovery.isCurrent())
+}

@@ -1,0 +1,65 @@
+package statedb
+
+import (
+	"slices"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// The rule of consent: a decision changes a group on this node only if this node has signed it. Any account can send a record
+// with any content, so admits is the only way into the registry, and into the store.
+//
+// The node keeps two kinds of records without its signature, and neither changes a result. Other parties' votes only count
+// towards a vote that this node casts too. A notice only asks the operator. There is one exception: a vote that has ended without
+// some parties gives up the group's secret on all nodes, as they would otherwise differ on which later markers count.
+
+// admits reports whether the next decision of the chain has an effect. The caller holds the lock.
+func (r *Registry) admits(d *wire.Decided) bool {
+	content, g := d.Content(), r.groups[wire.PartiesHash(d.Motion.Parties)]
+	if d.At <= r.last || content.Anchor() != (wire.Anchor{}) && content.Block >= d.At.Block() {
+		return false
+	} else if content.Kind == wire.VoidVote {
+		return g != nil && g.takesVote(d)
+	} else if !d.IsOwn() {
+		return r.takesNotice(d)
+	}
+	isByAll, change := d.IsUnanimous() && wire.IsSubset(d.Motion.Parties, d.Signers), r.changes[content.Change]
+	switch content.Kind {
+	case wire.OpenNew, wire.OpenAgain:
+		return isByAll && (g == nil && content.Number == 0 || g != nil && content.Kind == wire.OpenAgain && content.Number == uint64(len(g.keys)))
+	case wire.Checkpoint:
+		return isByAll && g != nil && g.finalAt == 0 && content.Block >= g.keys[0].Opened
+	case wire.ApplyVote:
+		return d.IsUnanimous() && change == nil
+	case wire.HandedOver:
+		return d.IsUnanimous() && change != nil && !wire.IsSubset(d.Signers, change.Received)
+	case wire.Objection, wire.Acceptance:
+		return r.takesAnswer(d)
+	case wire.Retirement:
+		return wire.IsSubset(d.Motion.Parties, d.Signers) && wire.IsSubset(d.Motion.Parties, d.Own) && len(d.Motion.Voters()) > 0 &&
+			!wire.IsSubset(d.Motion.Flagged(wire.FlagAbsent), r.retired)
+	}
+	return false
+}
+
+// WouldCount returns the next decision of the chain as it would count, and whether it would have an effect.
+func (r *Registry) WouldCount(d *wire.Decided) (*wire.Decided, bool) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	d = r.trusted(d)
+	return d, r.admits(d)
+}
+
+// trusted returns a decision without the signatures of this node's retired keys, unless a later key of its own has signed too. A
+// vote has that key as a further party, which is taken out here.
+func (r *Registry) trusted(given *wire.Decided) *wire.Decided {
+	d := *given
+	if !wire.Overlaps(d.Signers, wire.Without(d.Own, r.retired...)) {
+		d.Signers = wire.Without(d.Signers, d.Own...)
+	}
+	if later := d.Motion.Flagged(wire.FlagAfter); d.Content().Kind == wire.VoidVote && len(later) == 1 {
+		d.Motion.Parties, d.Signers = wire.Without(d.Motion.Parties, later...), wire.Without(d.Signers, later...)
+		d.Content().Flags = slices.DeleteFunc(slices.Clone(d.Content().Flags), func(flags byte) bool { return flags&wire.FlagAfter != 0 })
+	}
+	return &d
+}

@@ -1,0 +1,223 @@
+package statedb
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// If payloads are lost or withheld for good, the parties vote to void their markers. Each vote is a record of its own, so the
+// chain decides whether the last approval or a withdrawal came first. A node does not run what it has voted to void.
+//
+// The usual vote covers one run of missing payloads. A cheat could alternate missing and delivered ones, and add more while the
+// others vote. So a group with a party that is no member casts a wide vote, which is the rule of the way out. It voids all
+// transactions from the first missing payload to the last, and all that follow between the first vote and the end of the secret.
+// Every voter is held from that first payload on, so none of them has served any of these.
+
+// voting holds the votes of one group.
+type voting struct {
+	numbers map[string]uint64           // of each party's latest vote
+	counts  map[string]uint64           // of each party's votes
+	open    map[string]*wire.Decided    // by party
+	ended   map[wire.Subject]*endedVote // their approvers cannot withdraw
+	voided  []voided                    // for this node
+}
+
+// A Reach is the steps that a vote covers.
+type Reach struct {
+	wire.Span
+	IsWide bool
+}
+
+// covers reports whether a step is within the reach. A wide vote leaves changes of parties alone, as these concern other groups.
+func (r Reach) covers(at wire.Position) bool { return r.Has(at) && (!r.IsWide || at.IsTransaction()) }
+
+type endedVote struct {
+	vote      *wire.Motion
+	approvers []string
+	reaches   []Reach
+}
+
+// voided is a reach that is void for this node.
+type voided struct {
+	Reach
+	In uint64 // the block that decided it
+}
+
+// maxVotes is the number of a party's votes that count in a group. One more counts for each maxVotes blocks, so that a party can
+// neither fill the others' stores, nor ever lose its vote.
+const maxVotes = 1000
+
+// takesVote reports whether a vote is later than the last one of a signer.
+func (g *openedGroup) takesVote(d *wire.Decided) bool {
+	vote, allowed := d.Content(), maxVotes+(d.At.Block()-g.keys[0].Opened)/maxVotes
+	isNew := func(party string) bool { return vote.Number > g.numbers[party] && g.counts[party] < allowed }
+	return vote.Span.Last.Block() < d.At.Block() && slices.ContainsFunc(d.Signers, isNew)
+}
+
+// countVote replaces the open vote of the signers. A vote for the empty span withdraws it.
+func (g *openedGroup) countVote(d *wire.Decided) {
+	if g.open == nil {
+		g.numbers, g.counts, g.open, g.ended = map[string]uint64{}, map[string]uint64{}, map[string]*wire.Decided{}, map[wire.Subject]*endedVote{}
+	}
+	for _, party := range d.Signers {
+		if vote := d.Content(); vote.Number > g.numbers[party] {
+			g.counts[party]++
+			if g.numbers[party], g.open[party] = vote.Number, d; vote.Span == (wire.Span{}) {
+				delete(g.open, party)
+			}
+		}
+	}
+	for g.endOneVote(d.At.Block()) {
+	}
+}
+
+// endOneVote ends a vote that has all its approvals, and reports whether there was one.
+func (g *openedGroup) endOneVote(block uint64) bool {
+	for _, party := range g.parties {
+		d := g.open[party]
+		if d == nil {
+			continue
+		}
+		subject, approvers := d.Content().Subject(), g.approvers(d.Content())
+		if !wire.IsSubset(d.Motion.Voters(), approvers) {
+			continue
+		}
+		if g.ended[subject] == nil { // otherwise a party that was not asked has joined, and gets the same result
+			g.ended[subject] = &endedVote{vote: &d.Motion, reaches: g.reachesOf(d, block)}
+		}
+		g.ended[subject].approvers = approvers
+		for _, approver := range approvers {
+			vote := g.open[approver]
+			if vote == nil || vote.Content().Subject() != subject {
+				continue
+			}
+			for _, each := range g.ended[subject].reaches {
+				if slices.Contains(d.Own, approver) && !slices.ContainsFunc(g.voided, func(v voided) bool { return v.Reach == each }) {
+					g.voided = append(g.voided, voided{each, block})
+				}
+			}
+			delete(g.open, approver)
+		}
+		// A party that was not asked could hold the group again and again, so its secret must become worthless.
+		if len(d.Motion.Flagged(wire.FlagAbsent)) > 0 {
+			g.close(block)
+		}
+		return true
+	}
+	return false
+}
+
+// reachesOf returns what a vote voids if it ends in a block.
+func (g *openedGroup) reachesOf(d *wire.Decided, block uint64) []Reach {
+	lacking := d.Content().Span
+	if !d.Content().IsWide() {
+		return []Reach{{lacking, false}}
+	}
+	first := d.Content()
+	for _, voter := range d.Motion.Voters() {
+		if vote := g.open[voter].Content(); vote.Block < first.Block || vote.Block == first.Block && vote.Span.Last > first.Span.Last {
+			first = vote
+		}
+	}
+	later := wire.Span{First: max(wire.PositionOf(first.Block+1, 0), lacking.First), Last: wire.PositionOf(block, wire.LastStep)}
+	return []Reach{{wire.Span{First: lacking.First, Last: max(lacking.First, first.Span.Last)}, true}, {later, true}}
+}
+
+// approvers returns the parties that have cast the same vote. They must also agree on who is asked, or it could end for some
+// of them and not for the others.
+func (g *openedGroup) approvers(vote *wire.Decision) (parties []string) {
+	if ended := g.ended[vote.Subject()]; ended != nil {
+		parties = wire.Union(ended.approvers)
+	}
+	for party, d := range g.open {
+		if d.Content().Subject() == vote.Subject() && bytes.Equal(d.Content().Flags, vote.Flags) {
+			parties = append(parties, party)
+		}
+	}
+	return wire.Union(parties)
+}
+
+func (r *Registry) Approvers(vote *wire.Motion) []string {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if g := r.groups[wire.PartiesHash(vote.Parties)]; g != nil {
+		return g.approvers(&vote.Decision)
+	}
+	return nil
+}
+
+// VotesFrom returns the open and the ended votes of a group that begin at a position.
+func (r *Registry) VotesFrom(group common.Hash, first wire.Position) (open, ended []*wire.Motion) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	g := cmp.Or(r.groups[group], new(openedGroup))
+	for _, d := range g.open {
+		if d.Content().Span.First == first {
+			open = append(open, &d.Motion)
+		}
+	}
+	for subject, each := range g.ended {
+		if subject.First == first {
+			ended = append(ended, each.vote)
+		}
+	}
+	return open, ended
+}
+
+// Ballot is what a node knows about its votes in a group.
+type Ballot struct {
+	Voided   []voided
+	Open     Reach  // of this node's open vote on the chain
+	Promised Reach  // of its later ones
+	Number   uint64 // of its latest vote
+}
+
+func (b Ballot) HasVoted(at wire.Position) bool { return b.Open.covers(at) || b.Promised.covers(at) }
+
+func (b Ballot) IsVoid(at wire.Position) bool {
+	return slices.ContainsFunc(b.Voided, func(v voided) bool { return v.covers(at) })
+}
+
+// Ballot returns the votes on the chain for a node with these keys.
+func (r *Registry) Ballot(group common.Hash, own []string) (b Ballot) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	g := r.groups[group]
+	if g == nil {
+		return b
+	}
+	b.Voided = g.voided
+	for _, party := range own {
+		if b.Number = max(b.Number, g.numbers[party]); g.open[party] != nil {
+			b.Open = Reach{g.open[party].Content().Span, g.open[party].Content().IsWide()}
+		}
+	}
+	return b
+}
+
+// WasVoidedBefore reports whether an earlier block has made a step void for this node. A repeated vote then changes nothing.
+func (r *Registry) WasVoidedBefore(group common.Hash, at wire.Position, block uint64) bool {
+	return slices.ContainsFunc(r.Ballot(group, nil).Voided, func(v voided) bool { return v.Has(at) && v.In < block })
+}
+
+// IsVoidedSince reports whether transactions from before a change were voided after their results had been handed over. The new
+// parties keep those results, so this node's own copy is no longer the group's state.
+func (r *Registry) IsVoidedSince(change DecidedChange) bool {
+	return change.Handover != nil && slices.ContainsFunc(r.Ballot(wire.PartiesHash(change.Motion.Flagged(wire.FlagBefore)), nil).Voided, func(v voided) bool {
+		return v.First < change.Step() && v.In > change.Handover.At.Block()
+	})
+}
+
+// Promise covers the votes that this node has sent, and that may not be on the chain yet.
+type Promise struct {
+	Number uint64
+	Span   wire.Span
+	IsWide bool `rlp:"optional"`
+	// Served is the vote's first step if the node had served that before it lost the payload; see reopenVoided.
+	Served wire.Position `rlp:"optional"`
+}

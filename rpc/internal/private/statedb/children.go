@@ -1,0 +1,71 @@
+package statedb
+
+import (
+	"errors"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+func ChildIDOf(child common.Address) wire.ChildID {
+	return wire.ChildID(crypto.Keccak256(child[:])[:20])
+}
+
+// UnrecordedChildren finds the contracts that a factory created under version 1, which did not record them. It counts each
+// contract that was created by a contract, with the factory's parties, in a block that changed the factory's account.
+// It skips the contracts that stay with the factory, the factory included.
+func (s *State) UnrecordedChildren(factory common.Address, stays func(common.Address) bool) (children []wire.Child, err error) {
+	if contract, err := s.Account(factory); err != nil || contract == nil || contract.Nonce <= 1 {
+		return nil, err
+	}
+	err = Each(s.From, wire.Key(wire.AccountKey, factory[:]), nil, func(versioned, value []byte) (bool, error) {
+		_, block := versionOf(versioned)
+		var then Account
+		var ran StoredBlock
+		_, err := Load(s.From, wire.Key(wire.BlockKey, wire.Number(block)), &ran)
+		if err := errors.Join(err, rlp.DecodeBytes(value, &then)); err != nil {
+			return false, err
+		}
+		before, after := NewState(s.From, block-1), NewState(s.From, block)
+		for _, address := range ran.accountsWithoutCreator() {
+			if stays(address) {
+				continue
+			}
+			old, oldErr := before.Account(address)
+			made, madeErr := after.Account(address)
+			recorded, recordErr := s.Has(ChildIDOf(address).Key(factory))
+			if err := errors.Join(oldErr, madeErr, recordErr); err != nil {
+				return false, err
+			}
+			if old == nil && made.Parties == then.Parties && !recorded {
+				children = append(children, wire.Child{Factory: factory, ID: ChildIDOf(address)})
+			}
+		}
+		return true, nil
+	})
+	return children, err
+}
+
+// accountsWithoutCreator returns the accounts that the block changed, except those with a known creator in that block.
+func (r *StoredBlock) accountsWithoutCreator() (accounts []common.Address) {
+	known := map[wire.ChildID]bool{}
+	for _, receipt := range r.Receipts {
+		if receipt.Contract != nil {
+			known[ChildIDOf(*receipt.Contract)] = true
+		}
+	}
+	for _, changed := range r.Changed {
+		if _, id := ContractOf(changed); changed[0] == wire.ChildKey {
+			known[wire.ChildID(id)] = true
+		}
+	}
+	for _, changed := range r.Changed {
+		if address, _ := ContractOf(changed); changed[0] == wire.AccountKey && !known[ChildIDOf(address)] {
+			accounts = append(accounts, address)
+		}
+	}
+	return accounts
+}

@@ -1,0 +1,258 @@
+package statedb
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// Results collects the effects of a block's private transactions.
+type Results struct {
+	State      *State
+	Gas        map[common.Hash]uint64 // used by the transactions of the same parties
+	Approved   []common.Address       // party changes without tags that got their last approval
+	Receipts   []*wire.Receipt
+	Missing    [][]byte         // payload hashes that the transaction manager did not know
+	UnopenedBy []common.Address // senders of the markers that this node cannot place
+	Executed   []Executed
+	Waiting    []Waiting
+	groups     *Registry
+	List       *MarkerList // of a checkpoint, which must be stored before the block can run
+
+	IsRelevant   bool // the block has to run again after it is undone, even if it has no receipt
+	HasApprovals bool // a change of any version got its last approval
+}
+
+// Executed is a transaction that has run.
+type Executed struct {
+	*Placed
+	Receipt *wire.Receipt
+}
+
+func NewResults(state *State, groups *Registry) *Results {
+	return &Results{State: state, groups: groups, Gas: map[common.Hash]uint64{}}
+}
+
+// Commit writes a block's results and the head together. It returns the block's record, and the contracts that have changed.
+// before is the earlier record if the results add to it. Without sync a crash may lose them, and the block then runs again.
+func (s *Store) Commit(to Head, b *Fetched, r *Results, before *StoredBlock, sync bool) (*StoredBlock, []common.Address, error) {
+	batch, at := s.Db.NewBatch(), b.Number()
+	defer batch.Close()
+	contracts, err := s.addDigests(batch, r.State)
+	if err != nil {
+		return nil, nil, err
+	}
+	stored := &StoredBlock{Hash: b.Hash, Time: b.Header.Time, Receipts: r.Receipts, Waiting: r.Waiting}
+	for key, value := range r.State.Changes {
+		stored.Changed = append(stored.Changed, []byte(key))
+		batch.Set(Versioned([]byte(key), at), value, nil)
+	}
+	if before != nil {
+		stored.Changed = append(stored.Changed, before.Changed...)
+		deleteWaiting(batch, before.Waiting)
+	}
+	slices.SortFunc(stored.Changed, bytes.Compare)
+	stored.Changed = slices.CompactFunc(stored.Changed, bytes.Equal)
+	saveWaiting(batch, r.Waiting)
+	r.State.SaveCodesAndGroups(batch)
+	r.index(batch, at)
+	if len(r.Receipts) > 0 || len(r.Waiting) > 0 || r.IsRelevant || before != nil && len(before.Waiting) > 0 {
+		if err := Save(batch, wire.Key(wire.BlockKey, wire.Number(at)), stored, nil); err != nil {
+			return nil, nil, err
+		}
+		batch.Set(wire.Key(wire.RelevantKey, wire.Number(at)), nil, nil)
+		indexLogs(batch, at, r.Receipts)
+		saveIndexed(batch, to.Number)
+	}
+	Save(batch, wire.Key(wire.HeadKey), to, nil)
+	return stored, contracts, batch.Commit(&pebble.WriteOptions{Sync: sync})
+}
+
+// index writes the keys that lead from markers and payloads to their block.
+func (r *Results) index(batch *pebble.Batch, block uint64) {
+	for _, receipt := range r.Receipts {
+		batch.Set(wire.Key(wire.MarkerKey, receipt.Transaction[:]), wire.Number(block), nil)
+	}
+	for _, e := range r.Executed {
+		if e.Version < wire.Version4 {
+			IndexUntagged(batch, wire.PartiesHash(e.Parties), block, e.Receipt)
+		}
+	}
+	for _, payload := range r.Missing {
+		batch.Set(missing(payload, block), nil, nil)
+	}
+}
+
+// saveIndexed notes that the indexes which earlier releases lack are complete up to a block.
+func saveIndexed(batch *pebble.Batch, block uint64) error {
+	return errors.Join(Save(batch, wire.Key(wire.IndexedKey), block, nil), Save(batch, wire.Key(wire.UntaggedUntilKey), block, nil))
+}
+
+func (s *State) SaveCodesAndGroups(batch *pebble.Batch) {
+	for hash, code := range s.Codes {
+		batch.Set(wire.Key(wire.CodeKey, hash[:]), code, nil)
+	}
+	for hash, parties := range s.groups {
+		Save(batch, wire.Key(wire.PartiesKey, hash[:]), parties, nil)
+	}
+}
+
+// addDigests updates the sums of changed contracts, adds their digests to the changes, and returns these contracts.
+func (s *Store) addDigests(batch *pebble.Batch, after *State) ([]common.Address, error) {
+	sums := map[common.Address]*Sum{}
+	for changed, value := range after.Changes {
+		if !IsContractKey([]byte(changed)) {
+			continue
+		}
+		before, err := ReadAt(s.Db, []byte(changed), after.Block+1) // a part of the block may be stored already
+		if err != nil {
+			return nil, err
+		} else if bytes.Equal(before, value) {
+			continue
+		}
+		contract, part := ContractOf([]byte(changed))
+		if sums[contract] == nil {
+			if sums[contract], err = loadSum(s.Db, contract); err != nil {
+				return nil, err
+			}
+		}
+		sums[contract].Replace(part, before, value)
+	}
+	for contract, total := range sums {
+		digest := total.Digest(contract)
+		after.Changes[string(wire.Key(wire.DigestKey, contract[:]))] = digest[:]
+		batch.Set(wire.Key(wire.SumKey, contract[:]), total.encode(), nil)
+	}
+	return slices.Collect(maps.Keys(sums)), nil
+}
+
+// MaxUndoneKeys is about the number of keys that one batch deletes, which bounds the memory for undoing many blocks.
+var MaxUndoneKeys = 200_000
+
+// Undo returns to the state after an earlier block. The list of blocks with payloads is kept, unless the chain itself has
+// changed. It also returns the contracts that the undone blocks had changed. After an error it returns the head that the store
+// has then.
+func (s *Store) Undo(from Head, block uint64, isNewChain bool) (Head, []common.Address, error) {
+	all := map[common.Address]bool{}
+	for {
+		to, keys := Head{Number: block}, 0
+		err := s.Records(from.Number, func(number uint64, found *StoredBlock) (bool, error) {
+			if number > block && keys >= MaxUndoneKeys {
+				to = Head{Number: number, Hash: found.Hash} // the hash shows a process that starts here whether it is on a fork
+			}
+			keys += len(found.Changed) + len(found.Receipts)
+			return number > block && to.Number == block, nil
+		})
+		if err == nil {
+			touched := map[common.Address]bool{}
+			from, err = s.undoAtOnce(from, to, isNewChain, touched)
+			maps.Copy(all, touched)
+		}
+		if err != nil || to.Number == block {
+			return from, slices.Collect(maps.Keys(all)), err
+		}
+	}
+}
+
+// undoAtOnce undoes blocks in one batch, and fills touched with the contracts that they had changed.
+func (s *Store) undoAtOnce(from, to Head, isNewChain bool, touched map[common.Address]bool) (Head, error) {
+	block := to.Number
+	batch := s.Db.NewBatch()
+	defer batch.Close()
+	err := Each(s.Db, wire.Key(wire.BlockKey), wire.Key(wire.BlockKey, wire.Number(block+1)), func(at, value []byte) (bool, error) {
+		var undone StoredBlock
+		if err := rlp.DecodeBytes(value, &undone); err != nil {
+			return false, err
+		}
+		for _, changed := range undone.Changed {
+			if IsContractKey(changed) {
+				contract, _ := ContractOf(changed)
+				touched[contract] = true
+			}
+			batch.Delete(Versioned(changed, binary.BigEndian.Uint64(at[1:])), nil)
+		}
+		for _, receipt := range undone.Receipts {
+			batch.Delete(wire.Key(wire.MarkerKey, receipt.Transaction[:]), nil)
+		}
+		deleteWaiting(batch, undone.Waiting)
+		return true, batch.Delete(at, nil)
+	})
+	for contract := range touched {
+		total, failure := SumAt(s.Db, contract, block)
+		if failure != nil {
+			return from, failure
+		}
+		err = errors.Join(err, batch.Set(wire.Key(wire.SumKey, contract[:]), total.encode(), nil))
+	}
+	to.Scanned = from.Scanned
+	if isNewChain {
+		to.Scanned = block
+		err = errors.Join(err, batch.DeleteRange(wire.Key(wire.RelevantKey, wire.Number(block+1)), UpperBound(wire.Key(wire.RelevantKey)), nil))
+	}
+	if err = errors.Join(err, Save(batch, wire.Key(wire.HeadKey), to, nil), s.lowerIndexed(batch, block)); err == nil {
+		err = batch.Commit(pebble.Sync)
+	}
+	if err != nil {
+		return from, err
+	}
+	return to, nil
+}
+
+// missing returns the key for a payload that the transaction manager did not have. The shortest name of a payload, that in an
+// announcement, identifies it.
+func missing(payload []byte, block uint64) []byte {
+	return wire.Key(wire.MissingKey, common.RightPadBytes(payload, 32)[:32], wire.Number(block))
+}
+
+// Arrived marks the blocks that lacked a payload as relevant, and returns them.
+func (s *Store) Arrived(batch *pebble.Batch, payload []byte) (blocks []uint64, err error) {
+	err = Each(s.Db, wire.Key(wire.MissingKey, payload[:wire.TaggedBytes-wire.AnnouncedBytes]), nil, func(at, _ []byte) (bool, error) {
+		block := at[len(at)-8:]
+		blocks = append(blocks, binary.BigEndian.Uint64(block))
+		return true, batch.Set(wire.Key(wire.RelevantKey, block), nil, nil)
+	})
+	return blocks, err
+}
+
+// Next returns the next block to run.
+func (s *Store) Next(after Head) (uint64, error) {
+	next := max(after.Number, after.Scanned) + 1
+	if after.Number >= after.Scanned {
+		return next, nil
+	}
+	return next, Each(s.Db, wire.Key(wire.RelevantKey), wire.Key(wire.RelevantKey, wire.Number(after.Number+1)), func(at, _ []byte) (bool, error) {
+		next = min(next, binary.BigEndian.Uint64(at[1:]))
+		return false, nil
+	})
+}
+
+// Records visits the blocks with private transactions, the latest first, until visit returns false.
+func (s *Store) Records(from uint64, visit func(block uint64, found *StoredBlock) (bool, error)) error {
+	return EachBackward(s.Db, wire.Key(wire.BlockKey), wire.Key(wire.BlockKey, wire.Number(from+1)), func(at, value []byte) (bool, error) {
+		var found StoredBlock
+		if err := rlp.DecodeBytes(value, &found); err != nil {
+			return false, err
+		}
+		return visit(binary.BigEndian.Uint64(at[1:]), &found)
+	})
+}
+
+// lowerIndexed makes the marks of the indexes end at a block, unless they end before it.
+func (s *Store) lowerIndexed(batch *pebble.Batch, block uint64) error {
+	for _, kind := range []byte{wire.IndexedKey, wire.UntaggedUntilKey, wire.CheckedKey} {
+		var last uint64
+		if _, err := s.Load(wire.Key(kind), &last); err != nil {
+			return err
+		}
+		Save(batch, wire.Key(kind), min(last, block), nil)
+	}
+	return nil
+}

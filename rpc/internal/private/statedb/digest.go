@@ -1,0 +1,96 @@
+package statedb
+
+import (
+	"crypto/sha3"
+	"encoding/binary"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// Sum is an LtHash: the sum of long hashes of a contract's account and slots. A change costs what it touches, whatever the
+// contract's size, and nobody can find two states with the same sum, as with a sum of short hashes.
+// See "Securing Update Propagation with Homomorphic Hashing", 2019.
+type Sum [1024]uint16
+
+const sumBytes = 2 * len(Sum{})
+
+// term hashes one value of a contract. The key identifies the value: the account, a slot or a child.
+func term(key, value []byte) (raw [sumBytes]byte) {
+	hash := sha3.NewSHAKE128()
+	hash.Write([]byte{byte(len(key))}) // so that no key and value read like another pair
+	hash.Write(key)
+	hash.Write(value)
+	hash.Read(raw[:])
+	return raw
+}
+
+// Replace subtracts the old value from the sum and adds the new value. An empty value counts as absent.
+func (s *Sum) Replace(key, old, new []byte) {
+	if len(old) > 0 {
+		raw := term(key, old)
+		for i := range s {
+			s[i] -= binary.LittleEndian.Uint16(raw[2*i:])
+		}
+	}
+	if len(new) > 0 {
+		raw := term(key, new)
+		for i := range s {
+			s[i] += binary.LittleEndian.Uint16(raw[2*i:])
+		}
+	}
+}
+
+func decodeSum(raw []byte) *Sum {
+	var s Sum
+	for i := range s {
+		s[i] = binary.LittleEndian.Uint16(raw[2*i:])
+	}
+	return &s
+}
+
+func (s *Sum) encode() []byte {
+	raw := make([]byte, 0, sumBytes)
+	for _, part := range s {
+		raw = binary.LittleEndian.AppendUint16(raw, part)
+	}
+	return raw
+}
+
+// Digest returns the hash that the parties of a contract compare.
+func (s *Sum) Digest(contract common.Address) common.Hash {
+	return crypto.Keccak256Hash(contract[:], s.encode())
+}
+
+// ContractOf splits a key into the contract's address and the rest, which identifies a value of the contract.
+func ContractOf(key []byte) (common.Address, []byte) {
+	return common.BytesToAddress(key[1 : 1+common.AddressLength]), key[1+common.AddressLength:]
+}
+
+// loadSum returns the latest sum of a contract.
+func loadSum(from pebble.Reader, contract common.Address) (*Sum, error) {
+	raw, err := Read(from, wire.Key(wire.SumKey, contract[:]))
+	if err != nil || raw == nil {
+		return new(Sum), err
+	}
+	return decodeSum(raw), nil
+}
+
+// SumAt adds up a contract's sum from all its values as they were after a block.
+func SumAt(from pebble.Reader, contract common.Address, block uint64) (*Sum, error) {
+	total := new(Sum)
+	for _, kind := range ContractKinds {
+		err := EachAt(from, wire.Key(kind, contract[:]), block, func(which, value []byte) error {
+			_, part := ContractOf(which)
+			total.Replace(part, nil, value)
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return total, nil
+}

@@ -1,0 +1,194 @@
+package statedb
+
+import (
+	"encoding/binary"
+	"errors"
+	"maps"
+	"math/big"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// To a wallet, each set of parties looks like a chain of its own: a group. The group's chain id keeps a signed transaction
+// from being replayed in public or in another group. Its range of nonces keeps the addresses of new contracts apart.
+//
+// Both follow from the group's origin, which at first is the hash of the parties. A change of parties can move the group: the
+// new parties get its origin and its nonces, and the former parties get an origin that nobody has used. So no two sets of
+// parties ever have the same chain id at the same time. All parties of both sets take part in the change, and so agree.
+
+// Lineage is the group of a set of parties at some block.
+type Lineage struct {
+	Parties common.Hash
+	Origin  common.Hash
+}
+
+// Group returns the group of the parties with this hash.
+func (s *State) Group(parties common.Hash) (Lineage, error) {
+	origin, err := s.Read(wire.Key(wire.OriginKey, parties[:]))
+	if len(origin) == 0 {
+		return Lineage{parties, parties}, err
+	}
+	return Lineage{parties, common.Hash(origin)}, err
+}
+
+func (s *State) setGroup(g Lineage) {
+	s.Changes[string(wire.Key(wire.OriginKey, g.Parties[:]))] = g.Origin[:]
+}
+
+func (g Lineage) seed(network *big.Int) []byte {
+	id := common.BigToHash(network)
+	return crypto.Keccak256([]byte("quorumkit private group"), id[:], g.Origin[:])
+}
+
+// ChainID returns the chain id that users sign with. It is below MetaMask's limit.
+func (g Lineage) ChainID(network *big.Int) *big.Int {
+	return new(big.Int).SetUint64(1<<50 | binary.BigEndian.Uint64(g.seed(network))>>14)
+}
+
+// FirstNonce returns the nonce of an account's first signed transaction. It is below 2^53, the limit of JavaScript's integers.
+func (g Lineage) FirstNonce(network *big.Int) uint64 {
+	return 1<<52 | binary.BigEndian.Uint64(g.seed(network)[8:])>>36<<24
+}
+
+// noncePrefix returns the start of the keys of the group's nonces. It depends on the parties too, so that a change can never
+// write the nonces of parties that have not approved it, whatever origin it claims.
+func (g Lineage) noncePrefix() []byte {
+	if g.Origin == g.Parties {
+		return wire.Key(wire.NonceKey, g.Parties[:])
+	}
+	return wire.Key(wire.NonceKey, crypto.Keccak256(g.Parties[:], g.Origin[:]))
+}
+
+func (g Lineage) NonceKey(account common.Address) []byte {
+	return append(g.noncePrefix(), account[:]...)
+}
+
+// Nonce returns the nonce of an account's next signed transaction in a group.
+func (s *State) Nonce(network *big.Int, g Lineage, account common.Address) (uint64, error) {
+	value, err := s.Read(g.NonceKey(account))
+	if err != nil || len(value) == 0 {
+		return g.FirstNonce(network), err
+	}
+	return binary.BigEndian.Uint64(value), nil
+}
+
+// AccountNonce is the nonce of an account's next signed transaction.
+type AccountNonce struct {
+	Account common.Address
+	Next    uint64
+}
+
+// Nonces returns the nonces of all accounts that have sent signed transactions to a group, sorted by account.
+func (s *State) Nonces(g Lineage) ([]AccountNonce, error) {
+	prefix, found := g.noncePrefix(), map[common.Address]uint64{}
+	add := func(key, value []byte) error {
+		account := common.Address(key[len(prefix):])
+		if delete(found, account); len(value) > 0 {
+			found[account] = binary.BigEndian.Uint64(value)
+		}
+		return nil
+	}
+	err := EachAt(s.From, prefix, s.Block, add)
+	for changed, value := range s.Changes {
+		if len(changed) > len(prefix) && changed[:len(prefix)] == string(prefix) {
+			add([]byte(changed), value)
+		}
+	}
+	var nonces []AccountNonce
+	for _, account := range slices.SortedFunc(maps.Keys(found), common.Address.Cmp) {
+		nonces = append(nonces, AccountNonce{account, found[account]})
+	}
+	return nonces, err
+}
+
+func digestOfNonces(nonces []AccountNonce) common.Hash {
+	text, _ := rlp.EncodeToBytes(nonces)
+	return crypto.Keccak256Hash(text)
+}
+func GroupBefore(p *wire.Proposal) Lineage { return Lineage{wire.PartiesHash(p.Before), p.Group} }
+func GroupAfter(p *wire.Proposal) Lineage  { return Lineage{wire.PartiesHash(p.After()), p.Group} }
+
+// GroupLeftBehind returns the group that the former parties get by a move.
+func GroupLeftBehind(p *wire.Proposal, address common.Address) Lineage {
+	before := wire.PartiesHash(p.Before)
+	return Lineage{before, crypto.Keccak256Hash([]byte("quorumkit group after a move"), before[:], address[:])}
+}
+
+// ReplaceGroup gives some parties exactly this origin and these nonces.
+func (s *State) ReplaceGroup(parties, origin common.Hash, nonces []AccountNonce) error {
+	g := Lineage{parties, origin}
+	present, groupErr := s.Group(parties)
+	if present != g {
+		s.setGroup(g)
+	}
+	old, err := s.Nonces(g)
+	for _, each := range old {
+		s.Changes[string(g.NonceKey(each.Account))] = nil
+	}
+	for _, each := range nonces {
+		s.Changes[string(g.NonceKey(each.Account))] = wire.Number(each.Next)
+	}
+	return errors.Join(groupErr, err)
+}
+
+// moveGroup applies the move of a group on a node with these keys. It changes only the sets that the node is a party of, as
+// the node does not see what else happens to the others. Nonces never go back.
+func (s *State) moveGroup(p *wire.Proposal, address common.Address, own []string, nonces []AccountNonce) error {
+	if wire.Overlaps(own, p.Before) {
+		s.setGroup(GroupLeftBehind(p, address))
+	}
+	if !wire.Overlaps(own, p.After()) {
+		return nil
+	}
+	after := GroupAfter(p)
+	s.setGroup(after)
+	for _, each := range nonces {
+		present, err := s.Read(after.NonceKey(each.Account))
+		if err != nil {
+			return err
+		}
+		if len(present) == 0 || binary.BigEndian.Uint64(present) < each.Next {
+			s.Changes[string(after.NonceKey(each.Account))] = wire.Number(each.Next)
+		}
+	}
+	return nil
+}
+
+// EachGroup visits the groups of all sets of parties that the store knows, and that have one of these keys.
+func (s *State) EachGroup(own []string, visit func(g Lineage, parties []string) error) error {
+	return Each(s.From, wire.Key(wire.PartiesKey), nil, func(key, value []byte) (bool, error) {
+		var parties []string
+		if err := rlp.DecodeBytes(value, &parties); err != nil || !wire.Overlaps(own, parties) {
+			return true, err
+		}
+		g, err := s.Group(common.Hash(key[1:]))
+		if err != nil {
+			return false, err
+		}
+		return true, visit(g, parties)
+	})
+}
+
+// Group describes a set of parties as the chain that wallets see.
+type Group struct {
+	Parties    []string
+	ChainID    *big.Int
+	FirstNonce uint64
+}
+
+// GroupPrefix starts the path of the URL that follows a group's parties. The chain id completes it.
+const GroupPrefix = "/private/group/"
+
+// Path returns the path of the URL that follows the group's parties.
+func (g *Group) Path() string { return GroupPrefix + g.ChainID.String() }
+
+func (g Lineage) Describe(network *big.Int, parties []string) *Group {
+	return &Group{parties, g.ChainID(network), g.FirstNonce(network)}
+}
+
+const MaxCachedGroups = 1000

@@ -1,0 +1,38 @@
+package statedb
+
+import (
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// An Incident is something that another party has done, and that the operator has to know. It lasts until it is acknowledged.
+type Incident struct {
+	ID          common.Hash `json:"id"`
+	Kind        string      `json:"kind"`
+	Block       uint64      `json:"block"`
+	Transaction common.Hash `json:"transaction"`
+	Sender      string      `json:"sender"`
+	Text        string      `json:"text"`
+}
+
+func (s *Store) Incidents() ([]Incident, error) {
+	all := []Incident{}
+	err := Each(s.Db, wire.Key(wire.IncidentKey), nil, func(_, value []byte) (bool, error) {
+		all = append(all, Incident{})
+		return true, rlp.DecodeBytes(value, &all[len(all)-1])
+	})
+	return all, err
+}
+
+// Knows reports whether a transaction has run or waits.
+func (r *StoredBlock) Knows(tx common.Hash) bool {
+	return r.HasRun(tx) || slices.ContainsFunc(r.Waiting, func(w Waiting) bool { return w.Transaction == tx })
+}
+
+func (r *StoredBlock) HasRun(tx common.Hash) bool {
+	return slices.ContainsFunc(r.Receipts, func(receipt *wire.Receipt) bool { return receipt.Transaction == tx })
+}

@@ -1,0 +1,171 @@
+package statedb
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// JournalSuffix turns the directory of the private state into that of its journal.
+const JournalSuffix = ".served"
+
+const journalFormat = 1
+
+// The Journal has what a node has committed itself to, and what running the chain again cannot tell it: the results that it has
+// served, its votes, and the end of payloads without tags. It is a store of its own, so that it lasts through a repair of the
+// private state.
+type Journal struct {
+	*Store
+	IsTagsOnly atomic.Bool // see ledger/tags_only.go
+}
+
+// First byte of the keys in the journal, which also has FormatKey and PromiseKey.
+const (
+	ServedBlockKey = 'b' // block: ServedBlock
+	HasRunKey      = 't' // hash of a marker without a tag: nothing; it has counted before the end of those
+	LastServedKey  = 'H' // head
+	TagsOnlyKey    = 'T'
+)
+
+func OpenJournal(path string, secret []byte, state *Store) (*Journal, error) {
+	opened, err := OpenStore(path, secret, SmallCache)
+	if err != nil {
+		return nil, err
+	}
+	j := &Journal{Store: opened}
+	isTagsOnly, err := j.Load(wire.Key(TagsOnlyKey), new(bool))
+	j.IsTagsOnly.Store(isTagsOnly)
+	if err = errors.Join(err, j.takePromises(state)); err != nil {
+		return nil, errors.Join(j.Blame(err), j.Close())
+	}
+	return j, nil
+}
+
+// takePromises moves the promises of version 4 out of the private state.
+func (j *Journal) takePromises(state *Store) error {
+	return Each(state.Db, wire.Key(wire.PromiseKey), nil, func(at, value []byte) (bool, error) {
+		if err := j.Db.Set(at, value, pebble.Sync); err != nil {
+			return false, err
+		}
+		return true, state.Db.Delete(at, pebble.Sync)
+	})
+}
+
+// Blame names the journal in an error, so that the node program advises the repair of the right store.
+func (j *Journal) Blame(err error) error {
+	if err != nil {
+		err = fmt.Errorf("%s: %w", j.Path, err)
+	}
+	return err
+}
+
+// Bind ties the journal to a chain, and returns the last block that the node has served. Nothing of another chain counts.
+func (j *Journal) Bind(genesis common.Hash) (last Head, err error) {
+	var found storeHeader
+	if _, err = j.Load(wire.Key(wire.FormatKey), &found); err == nil && found.Version > journalFormat {
+		err = fmt.Errorf("it has format %d, and this release reads %d", found.Version, journalFormat)
+	} else if err == nil && found.Version != 0 && found.Genesis != genesis {
+		j.IsTagsOnly.Store(false)
+		err = j.Db.DeleteRange([]byte{0}, []byte{0xff}, pebble.Sync)
+	}
+	if err == nil && found.Genesis != genesis {
+		err = Save(j.Db, wire.Key(wire.FormatKey), storeHeader{journalFormat, genesis}, pebble.Sync)
+	}
+	if err == nil {
+		_, err = j.Load(wire.Key(LastServedKey), &last)
+	}
+	return last, j.Blame(err)
+}
+
+// A Fingerprint is the start of a hash. It is long enough that nobody can find two results with the same.
+type Fingerprint [16]byte
+
+// ServedBlock is the journal's entry for a block.
+type ServedBlock struct {
+	Hash   common.Hash
+	Groups []ServedGroup
+}
+
+// ServedGroup has the results of one group in one block. The zero value stands for none.
+type ServedGroup struct {
+	Group     common.Hash
+	Receipts  []ServedReceipt
+	Contracts Fingerprint // of the digests of those that have changed
+	IsOpen    bool        // some of its steps wait, so it may get more receipts, and the contracts are not served
+	WrittenAt uint64      // the node's head then
+}
+
+type ServedReceipt struct {
+	Index  uint // of the transaction in its block
+	Result Fingerprint
+}
+
+// AgreesWith reports whether two runs of a block can have the same results in the end.
+func (s ServedGroup) AgreesWith(other ServedGroup) bool {
+	both := len(s.With(other).Receipts)
+	return (s.IsOpen || len(s.Receipts) == both) && (other.IsOpen || len(other.Receipts) == both) &&
+		len(slices.CompactFunc(s.With(other).Receipts, func(a, b ServedReceipt) bool { return a.Index == b.Index })) == both &&
+		(s.IsOpen || other.IsOpen || s.Contracts == other.Contracts)
+}
+
+// With returns the results with the receipts of another run too.
+func (s ServedGroup) With(other ServedGroup) ServedGroup {
+	s.Receipts = slices.Concat(s.Receipts, other.Receipts)
+	slices.SortStableFunc(s.Receipts, func(a, b ServedReceipt) int { return cmp.Compare(a.Index, b.Index) })
+	s.Receipts = slices.Compact(s.Receipts)
+	return s
+}
+
+// Reopen forgets some results from a block on.
+func (j *Journal) Reopen(batch *pebble.Batch, from uint64, isForgotten func(ServedGroup) bool) error {
+	return Each(j.Db, wire.Key(ServedBlockKey), wire.Key(ServedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
+		var entry ServedBlock
+		err := rlp.DecodeBytes(value, &entry)
+		for i, each := range entry.Groups {
+			if isForgotten(each) {
+				entry.Groups[i] = ServedGroup{Group: each.Group, IsOpen: true}
+				Save(batch, at, entry, nil)
+			}
+		}
+		return true, err
+	})
+}
+
+// HasServed reports whether the journal has the result of a group's step.
+func (j *Journal) HasServed(group common.Hash, at wire.Position) (bool, error) {
+	var entry ServedBlock
+	_, err := j.Load(wire.Key(ServedBlockKey, wire.Number(at.Block())), &entry)
+	isStep := func(r ServedReceipt) bool { return wire.PositionOf(at.Block(), int(r.Index)) == at }
+	return slices.ContainsFunc(entry.Groups, func(each ServedGroup) bool {
+		return each.Group == group && (!each.IsOpen || slices.ContainsFunc(each.Receipts, isStep))
+	}), j.Blame(err)
+}
+
+// TakesUntagged reports whether the payload of a marker without a tag may run.
+func (j *Journal) TakesUntagged(marker common.Hash) (bool, error) {
+	if !j.IsTagsOnly.Load() {
+		return true, nil
+	}
+	found, err := Read(j.Db, wire.Key(HasRunKey, marker[:]))
+	return found != nil, j.Blame(err)
+}
+
+// HasNoMarkers reports whether the chain has had no private transaction yet, as in a new network.
+func (s *Store) HasNoMarkers() (hasNone bool, err error) {
+	hasNone = true
+	for _, kind := range []byte{wire.MissingKey, wire.BlockKey} {
+		err = errors.Join(err, Each(s.Db, wire.Key(kind), nil, func(_, _ []byte) (bool, error) {
+			hasNone = false
+			return false, nil
+		}))
+	}
+	return hasNone, err
+}

@@ -1,0 +1,63 @@
+package statedb
+
+import (
+	"errors"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// MarkerList has the markers without tags that count for a group.
+type MarkerList struct {
+	Group   common.Hash
+	Block   uint64 // of the checkpoint
+	Markers []wire.Position
+}
+
+func (s *Store) SaveList(list *MarkerList) error {
+	batch := s.Db.NewBatch()
+	defer batch.Close()
+	for _, at := range list.Markers {
+		batch.Set(wire.Key(wire.ListedKey, at.Bytes()), list.Group[:], nil)
+		batch.Set(wire.Key(wire.RelevantKey, wire.Number(at.Block())), nil, nil)
+	}
+	batch.Set(wire.Key(wire.ListedKey, list.Group[:]), list.Group[:], nil)
+	return batch.Commit(pebble.Sync)
+}
+
+func (s *Store) HasList(group common.Hash) (bool, error) {
+	value, err := Read(s.Db, wire.Key(wire.ListedKey, group[:]))
+	return value != nil, err
+}
+
+// The store lists the markers without tags that have run, by group, as a checkpoint needs them. Undoing a block leaves its
+// entries, so readers check each against its receipt.
+
+func IndexUntagged(batch *pebble.Batch, group common.Hash, block uint64, receipt *wire.Receipt) {
+	batch.Set(wire.Key(wire.UntaggedKey, group[:], wire.PositionOf(block, int(receipt.Index)).Bytes()), receipt.Transaction[:], nil)
+}
+
+// IsProtected reports whether an address has a contract that payloads without tags can no longer change in the block after a state.
+func (r *Registry) IsProtected(state *State, a common.Address) (bool, error) {
+	found, err := state.Account(a)
+	return found != nil && r.Standing(found.Parties).NeedsTagsIn(state.Block+1), err
+}
+
+var ErrFinalGroup = errors.New("the change concerns a group whose results have become final: propose it again")
+
+// CheckUntagged refuses a proposal without a tag that would change a final group in the block after a state.
+func (r *Registry) CheckUntagged(state *State, p *wire.Proposal) (refusal, err error) {
+	for _, parties := range [][]string{p.Before, p.After()} {
+		if r.Standing(wire.PartiesHash(parties)).NeedsTagsIn(state.Block + 1) {
+			return ErrFinalGroup, nil
+		}
+	}
+	for _, contract := range p.Contracts {
+		if isProtected, err := r.IsProtected(state, contract); isProtected || err != nil {
+			return ErrFinalGroup, err
+		}
+	}
+	return nil, nil
+}

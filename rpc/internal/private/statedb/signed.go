@@ -1,0 +1,44 @@
+package statedb
+
+import (
+	"fmt"
+	"math/big"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// UnusedNonce stands in for a nonce that is not taken yet, so that the address of a new contract is free.
+const UnusedNonce = 1 << 62
+
+// AdmitSigned checks a signed transaction, uses up its nonce, and replaces the marker's sender and nonce in t with its own.
+func (s *State) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) {
+	g, err := s.Group(s.AddGroup(t.Parties))
+	if err != nil {
+		return nil, err
+	}
+	sender, nonce, refusal := t.Signer(g.ChainID(chainID))
+	if refusal != nil {
+		return refusal, nil
+	}
+	// The chain has checked the marker's nonce, so a transaction with the same sender and nonce needs no counter.
+	if sender != t.From || nonce != t.Nonce {
+		next, err := s.Nonce(chainID, g, sender)
+		if err != nil {
+			return nil, err
+		}
+		if nonce != next {
+			return fmt.Errorf("the transaction has nonce %d, and the next nonce of %v is %d", nonce, sender, next), nil
+		}
+		s.Changes[string(g.NonceKey(sender))] = wire.Number(next + 1)
+	}
+	t.From, t.Nonce = sender, nonce
+	s.SetAlias(crypto.Keccak256Hash(t.Signed), t.Marker)
+	return nil, nil
+}
+
+func (s *State) SetAlias(alias, hash common.Hash) {
+	s.Changes[string(wire.Key(wire.AliasKey, alias[:]))] = hash[:]
+}

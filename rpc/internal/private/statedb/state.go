@@ -1,0 +1,141 @@
+package statedb
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// State is the private state after a block, with the changes of transactions that have run since.
+type State struct {
+	From    pebble.Reader
+	Block   uint64
+	Changes map[string][]byte // by keys without version
+	Codes   map[common.Hash][]byte
+	groups  map[common.Hash][]string // parties of the changed contracts, by their hash
+}
+
+func NewState(from pebble.Reader, block uint64) *State {
+	return &State{
+		From: from, Block: block,
+		Changes: map[string][]byte{}, Codes: map[common.Hash][]byte{}, groups: map[common.Hash][]string{},
+	}
+}
+
+func (s *State) Read(key []byte) ([]byte, error) {
+	if value, isChanged := s.Changes[string(key)]; isChanged {
+		return value, nil
+	}
+	return ReadAt(s.From, key, s.Block)
+}
+
+// Account returns nil if there is no private contract at that address.
+func (s *State) Account(a common.Address) (*Account, error) {
+	value, err := s.Read(wire.Key(wire.AccountKey, a[:]))
+	if err != nil || len(value) == 0 {
+		return nil, err
+	}
+	found := new(Account)
+	return found, rlp.DecodeBytes(value, found)
+}
+
+func (s *State) Slot(a common.Address, slot common.Hash) (common.Hash, error) {
+	value, err := s.Read(wire.Key(wire.SlotKey, a[:], slot[:]))
+	return common.BytesToHash(value), err
+}
+
+func (s *State) Code(hash common.Hash) ([]byte, error) {
+	if code, isNew := s.Codes[hash]; isNew {
+		return code, nil
+	}
+	code, err := Read(s.From, wire.Key(wire.CodeKey, hash[:]))
+	if err == nil && code == nil {
+		err = fmt.Errorf("the private state lacks the code %v", hash)
+	}
+	return code, err
+}
+
+// Parties returns the parties with the given hash.
+func (s *State) Parties(hash common.Hash) ([]string, error) {
+	if parties, ok := s.groups[hash]; ok {
+		return parties, nil
+	}
+	value, err := Read(s.From, wire.Key(wire.PartiesKey, hash[:]))
+	if err != nil {
+		return nil, err
+	}
+	if value == nil {
+		return nil, fmt.Errorf("the private state lacks the parties %v", hash)
+	}
+	var parties []string
+	err = rlp.DecodeBytes(value, &parties)
+	return parties, err
+}
+
+// AddGroup records a set of parties and returns its hash.
+func (s *State) AddGroup(parties []string) common.Hash {
+	hash := wire.PartiesHash(parties)
+	s.groups[hash] = parties
+	return hash
+}
+
+// Has reports whether a key has a value.
+func (s *State) Has(key []byte) (bool, error) {
+	value, err := s.Read(key)
+	return len(value) > 0, err
+}
+
+// SetFlag gives a key a value, or removes the value.
+func (s *State) SetFlag(key []byte, set bool) {
+	s.Changes[string(key)] = nil
+	if set {
+		s.Changes[string(key)] = []byte{1}
+	}
+}
+
+// Witnesses returns the parties whose word this node has taken for a contract, if it has.
+func (s *State) Witnesses(a common.Address) ([]string, error) {
+	value, err := s.Read(wire.Key(wire.OnTrustKey, a[:]))
+	return strings.Fields(string(value)), err
+}
+
+func (s *State) SetWitnesses(a common.Address, witnesses []string) {
+	s.Changes[string(wire.Key(wire.OnTrustKey, a[:]))] = []byte(strings.Join(witnesses, " "))
+}
+
+// IsInvented reports whether a contract has to give way to one that some parties create at its address. That creation shows that
+// the witnesses have lied. It counts only against a group that still has one of them, and only if the creators have none, or a
+// liar could erase the contract after others have come to rely on it.
+func (s *State) IsInvented(a common.Address, creators []string) (bool, error) {
+	witnesses, err := s.Witnesses(a)
+	if len(witnesses) == 0 || wire.Overlaps(witnesses, creators) {
+		return false, err
+	}
+	contract, err := s.Account(a)
+	if contract == nil || err != nil {
+		return false, err
+	}
+	parties, err := s.Parties(contract.Parties)
+	return wire.Overlaps(witnesses, parties), err
+}
+
+// MandatoryParties returns the parties that cannot be removed from the contract.
+func (a *Account) MandatoryParties() []string { return strings.Fields(a.Mandatory) }
+
+func (a *Account) SetMandatory(parties []string) {
+	a.Mandatory = strings.Join(wire.PartiesOf(parties...), " ")
+}
+
+func (s *State) SetAccount(a common.Address, to Account) {
+	value, _ := rlp.EncodeToBytes(to)
+	s.Changes[string(wire.Key(wire.AccountKey, a[:]))] = value
+}
+
+func (s *State) SetSlot(a common.Address, slot, to common.Hash) {
+	s.Changes[string(wire.Key(wire.SlotKey, a[:], slot[:]))] = common.TrimLeftZeroes(to[:])
+}

@@ -1,0 +1,94 @@
+package statedb
+
+import (
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// A step of a block waits if this node lacks its payload, and so do all later steps of its groups. Other groups go on. When the
+// payload arrives, the executor adds the results to their old blocks; see ledger/resume.go.
+
+// Causes for which a step waits.
+const (
+	CausePayload = "payload" // the transaction manager lacks it
+	CauseState   = "state"   // the parties have not handed over the contracts yet
+	CauseVote    = "vote"    // this node has voted to void it
+	CauseGroup   = "group"   // an earlier step waits, in its own group or in one that it needs
+	CauseNotice  = "notice"  // its result depends on the operator's answer to a notice
+)
+
+// Waiting is a step that has not run.
+type Waiting struct {
+	At          wire.Position
+	Groups      []common.Hash
+	Cause       string
+	Name        []byte // of the payload that is missing, if any
+	Transaction common.Hash
+	Account     common.Address // that sent the transaction
+	HoldsPast   bool           // the step says which earlier transactions count
+
+	// These are set for a change of parties, whose Groups may be empty; see runDecidedChange.
+	Before    []string         `rlp:"optional"`
+	After     []string         `rlp:"optional"`
+	Contracts []common.Address `rlp:"optional"` // sorted; empty while the proposal is missing
+}
+
+// Concerned returns the groups whose results depend on the step.
+func (w Waiting) Concerned() []common.Hash {
+	if len(w.After) == 0 {
+		return w.Groups
+	}
+	return []common.Hash{wire.PartiesHash(w.Before), wire.PartiesHash(w.After)}
+}
+
+// lists returns the lists of the store that have the step. That of the zero hash has the changes of parties.
+func (w Waiting) lists() []common.Hash {
+	if len(w.Contracts) == 0 {
+		return w.Groups
+	}
+	return append(slices.Clone(w.Groups), common.Hash{})
+}
+
+func (w Waiting) Names(contract common.Address) bool {
+	_, ok := slices.BinarySearchFunc(w.Contracts, contract, common.Address.Cmp)
+	return ok
+}
+
+// MayReplace reports whether a change concerns this node's copy of a contract with some parties. Otherwise the copy only has the
+// same address, as a dishonest member can offer a contract at any address.
+func (w Waiting) MayReplace(parties []string) bool {
+	return wire.Overlaps(parties, w.Before) || slices.Equal(parties, w.After)
+}
+
+// EachWaiting visits the steps of a group that wait, in order, until visit returns false.
+func (s *Store) EachWaiting(group common.Hash, visit func(Waiting) bool) error {
+	return Each(s.Db, wire.Key(wire.WaitingKey, group[:]), nil, func(_, value []byte) (bool, error) {
+		var w Waiting
+		err := rlp.DecodeBytes(value, &w)
+		return err == nil && visit(w), err
+	})
+}
+
+func saveWaiting(batch *pebble.Batch, steps []Waiting) {
+	for _, w := range steps {
+		for _, group := range w.lists() {
+			Save(batch, wire.Key(wire.WaitingKey, group[:], w.At.Bytes()), w, nil)
+		}
+	}
+}
+
+func deleteWaiting(batch *pebble.Batch, steps []Waiting) {
+	for _, w := range steps {
+		for _, group := range w.lists() {
+			batch.Delete(wire.Key(wire.WaitingKey, group[:], w.At.Bytes()), nil)
+		}
+	}
+}
+
+// Lacks reports whether a vote can end the wait of a step. Otherwise it ends with another hold, or with an answer to a notice.
+func (w Waiting) Lacks() bool { return w.Cause != CauseGroup && w.Cause != CauseNotice }

@@ -1,0 +1,238 @@
+package wire
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
+)
+
+// All that parties decide about a group is on the chain, in records that only they can read. A decision in a payload could be
+// withheld or lost like any other payload. docs/explanation/private-finality.md has the design.
+
+// A Position is a place in the order of execution: a block, and a step in it.
+type Position uint64
+
+const (
+	stepBits = 24
+	// A block's transactions are its first steps. The changes of parties follow, and a checkpoint comes last.
+	FirstChangeStep = 1 << (stepBits - 1)
+	LastStep        = 1<<stepBits - 1
+)
+
+func PositionOf(block uint64, step int) Position { return Position(block<<stepBits | uint64(step)) }
+func (p Position) Block() uint64                 { return uint64(p) >> stepBits }
+func (p Position) IsTransaction() bool           { return p&FirstChangeStep == 0 }
+func (p Position) Bytes() []byte                 { return Number(uint64(p)) }
+
+// A Span is a range of positions with both ends. The zero value is empty.
+type Span struct{ First, Last Position }
+
+func (s Span) Has(p Position) bool { return s.First <= p && p <= s.Last }
+
+// Kinds of decisions. The numbers are on the chain.
+const (
+	OpenNew    = 1 // gives a group its secret, and says that it has no past
+	OpenAgain  = 2 // gives a secret to a group that has a past
+	Checkpoint = 3 // fixes the past of a group that began without tags
+	ApplyVote  = 4 // makes an approved change of parties take effect
+	HandedOver = 5 // fixes the state with which contracts reach their new parties
+	Objection  = 6 // a node's refusal of a change that has removed it as absent
+	VoidVote   = 7 // one party's vote to go on without some payloads
+	Retirement = 8 // a node's note to itself that its former keys decide nothing alone, as they may be stolen
+	Acceptance = 9 // a node's consent to a change that has removed it as absent
+	LastKind   = Acceptance
+)
+
+// Flags of a decision's parties.
+const (
+	FlagAbsent   = 1 << iota // is not asked, as it is no member
+	FlagBefore               // is a party before a change
+	FlagAfter                // is a party after it
+	FlagExpelled             // is absent from a wide vote
+)
+
+// decisionLifetime is the number of blocks within which signatures must reach the chain. They rest on the signers' state, so
+// nobody may keep them for later.
+const decisionLifetime = 1000
+
+// A Decision is the content of a record.
+type Decision struct {
+	Kind  uint8
+	Chain [8]byte // start of the genesis block's hash
+	Block uint64  // whose state the signers have checked
+	// Number counts the secrets of a group, or the votes of a party in it, so that no record counts twice. An acceptance has the
+	// position of its change here.
+	Number     uint64
+	Span       Span           // to void; see also anchor
+	Proposal   common.Address // of a change
+	Change     common.Hash    // see proposal.id
+	Digest     common.Hash    // of a snapshot; zero for a change that has turned out void
+	Attachment []byte         // name of the payload with a proposal or a snapshot
+	Flags      []byte         // for each party
+}
+
+// A Motion is a decision with its parties.
+type Motion struct {
+	Decision Decision
+	Parties  []string
+}
+
+func (d *Decision) Opens() bool { return d.Kind == OpenNew || d.Kind == OpenAgain }
+
+func (d *Decision) Encode() []byte {
+	content, _ := rlp.EncodeToBytes(d)
+	return content
+}
+
+// An Anchor is the start of the hash of a decision's Block, so that the decision counts on no other chain, such as one that a
+// restore has continued in another way. Decisions that nodes of version 4 have asked for have the zero anchor.
+type Anchor [16]byte
+
+// Anchor returns the decision's anchor. Nodes of version 4 cannot read a decision with more fields, so it is in a field that the
+// decision's kind has no other use for.
+func (d *Decision) Anchor() Anchor {
+	if d.Kind == VoidVote {
+		return Anchor(d.Change[:])
+	}
+	return Anchor(slices.Concat(d.Span.First.Bytes(), d.Span.Last.Bytes()))
+}
+
+func (d *Decision) SetAnchor(a Anchor) {
+	if d.Kind == VoidVote {
+		copy(d.Change[:], a[:])
+	} else {
+		d.Span = Span{Position(binary.BigEndian.Uint64(a[:8])), Position(binary.BigEndian.Uint64(a[8:]))}
+	}
+}
+
+func (m *Motion) SetFlag(flag byte, parties []string) {
+	for i, party := range m.Parties {
+		if slices.Contains(parties, party) {
+			m.Decision.Flags[i] |= flag
+		}
+	}
+}
+
+// Flagged returns the parties that have a flag.
+func (m *Motion) Flagged(flag byte) (parties []string) {
+	for i, party := range m.Parties {
+		if m.Decision.Flags[i]&flag != 0 {
+			parties = append(parties, party)
+		}
+	}
+	return parties
+}
+
+// Voters returns the parties that have to sign.
+func (m *Motion) Voters() []string { return Without(m.Parties, m.Flagged(FlagAbsent)...) }
+
+// Decided is a motion as the chain has it.
+type Decided struct {
+	Motion      Motion
+	Signers     []string
+	Secret      []byte
+	Own         []string // this node's keys among the parties
+	At          Position // of the record
+	Transaction common.Hash
+	Account     common.Address // that sent the record
+
+	Record []byte `rlp:"-"` // until it has been verified
+}
+
+func (d *Decided) Content() *Decision { return &d.Motion.Decision }
+
+// IsOwn reports whether this node has signed. Only then does a decision bind it.
+func (d *Decided) IsOwn() bool { return Overlaps(d.Own, d.Signers) }
+
+// IsUnanimous reports whether all voters have signed, and recently enough.
+func (d *Decided) IsUnanimous() bool {
+	signedAt, block := d.Content().Block, d.At.Block()
+	return IsSubset(d.Motion.Voters(), d.Signers) && signedAt < block && block <= signedAt+decisionLifetime
+}
+
+// A Subject is what equal votes have in common. The voters of a wide vote may have seen different ends of the chain.
+type Subject struct {
+	Span
+	flags string // of a wide vote
+}
+
+func (d *Decision) IsWide() bool {
+	return d.Anchor() != Anchor{} && slices.ContainsFunc(d.Flags, func(flags byte) bool { return flags == FlagAbsent|FlagExpelled })
+}
+
+func (d *Decision) Subject() Subject {
+	if d.IsWide() {
+		return Subject{Span{First: d.Span.First}, string(d.Flags)}
+	}
+	return Subject{Span: d.Span}
+}
+
+// A Publisher sends a transaction with some data to MarkerAddress, from an account of the node. It does not use the account
+// `spared`, whose next nonce a client has taken.
+type Publisher func(ctx context.Context, data []byte, spared common.Address) (common.Hash, error)
+
+func (d *Decided) IsNotice() bool { return d.Content().Kind == ApplyVote && !d.IsOwn() }
+
+// Authors returns the parties that have signed a change, and that had its contracts.
+func (d *Decided) Authors() []string {
+	return slices.DeleteFunc(d.Motion.Flagged(FlagBefore), func(party string) bool { return !slices.Contains(d.Signers, party) })
+}
+
+// First byte of the keys in the store. Accounts, slots and digests have a version for each block that changed them, so that
+// older blocks can be read, and blocks can be undone.
+const (
+	AccountKey = 'a' // address, block: account
+	SlotKey    = 's' // address, slot, block: value without leading zeros
+	ChildKey   = 'k' // address, hash of a child's address, block: 1; the contract has created that child
+	DigestKey  = 'd' // address, block: digest of the contract
+
+	// These have versions too, but belong to no contract's digest.
+	OriginKey    = 'g' // hash of parties, block: origin of their group, if that is not this hash
+	NonceKey     = 'n' // see group.noncePrefix, account, block: next nonce of the account's signed transactions
+	AliasKey     = 'h' // hash that a signer computed, block: hash of the transaction on the chain
+	LeftKey      = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
+	EffectKey    = 'f' // proposal.id, block: effect of a change of version 4
+	AnnouncedKey = 'v' // AnnouncedName, block: the announcement
+	OnTrustKey   = 'z' // address, block: the witnesses, if this node has only their word that the contract was ever created
+
+	SumKey      = 'l' // address: the sum behind the contract's latest digest
+	CodeKey     = 'c' // hash: code
+	PartiesKey  = 'p' // hash: keys of parties
+	BlockKey    = 'b' // block: record
+	MarkerKey   = 't' // hash of a marker: block
+	MissingKey  = 'm' // start of a payload's hash, block: nothing; the transaction manager did not have the payload
+	UnopenedKey = 'u' // account: nothing; see unopened
+	RelevantKey = 'w' // block: nothing; the block has payloads for this node
+	LogKey      = 'e' // padded address or first topic, block: nothing; the block may have such a log
+	DecisionKey = 'r' // position: decided
+	WaitingKey  = 'j' // hash of parties, or zero for a change of parties, position: waiting
+	PromiseKey  = 'o' // hash of parties: promise; only version 4 kept it here, and not in the journal
+	UntaggedKey = 'q' // hash of parties, position: hash of a marker without a tag that has run
+	ListedKey   = 'y' // position in a checkpoint's list, or hash of parties once their list is stored: hash of the parties
+	IncidentKey = 'i' // kind and sender: Incident
+
+	IndexedKey       = 'I' // last block in the index of logs
+	UntaggedUntilKey = 'Q' // last block in the index of markers without tags
+	ServedKey        = 'V' // see noteServed
+	CheckedKey       = 'G' // last block whose results agree with the journal
+	AlwaysKey        = 'W' // see loadAlwaysSince
+	FormatKey        = 'F'
+	HeadKey          = 'H'
+	ArrivalKey       = 'A' // cursor of the transaction manager's arrivals
+	SharedKey        = 'S' // sharedDigests; exists only between a clean stop and the next start
+)
+
+// Key joins a key's parts.
+func Key(kind byte, parts ...[]byte) []byte {
+	joined := make([]byte, 1, 64)
+	joined[0] = kind
+	for _, part := range parts {
+		joined = append(joined, part...)
+	}
+	return joined
+}
+
+func Number(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
