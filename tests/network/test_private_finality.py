@@ -117,7 +117,7 @@ def test_repairs_never_go_back_in_time_and_a_removed_party_decides(tmp_path):
             assert node("quorumkit_privateStatus")["incidents"] == []
 
         for member in (bank, insurer):
-            member.on_node("members deny carrier --yes")
+            member.on_node("members deny carrier")
         bank.on_node("private remove-party carrier", private)
         for member in (bank, insurer):
             member.on_node("members allow carrier")
