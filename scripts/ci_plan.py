@@ -17,7 +17,7 @@ CORE = {
     "the README": ["network/test_readme.py", "compose/test_readme_compose.py", "kubernetes/test_readme_helm.py"],
     "a failed node": ["network/scenarios/test_default_consensus.py::test_network_survives_*"],
     "a backup": ["network/test_backup.py"],
-    "private contracts": ["network/test_private_finality.py", "network/test_private_rules.py"],
+    "private contracts": ["network/test_private_finality.py::test_restored_*", "network/test_private_rules.py"],
     "every stored format": [
         "network/test_recorded_ledgers.py",
         "network/test_old_networks.py",

@@ -704,3 +704,95 @@ func TestOldBlockDoesNotEndThePayloadsWithoutTags(t *testing.T) {
 		}
 	}
 }
+
+// A is the cheat here, as its key sorts first.
+func TestExpelledPartyCannotNarrowTheWideVote(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	for range 3 {
+		c.holdByMarker(abd)
+	}
+	c.commit(c.all()...)
+	var at []wire.Position
+	b.Store.EachWaiting(wire.PartiesHash(abd), func(w statedb.Waiting) bool { at = append(at, w.At); return true })
+	m := a.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: a.Block(), Number: 1, Span: wire.Span{First: at[0], Last: at[0]}}, abd, []string{"A"})
+	m.SetFlag(wire.FlagExpelled, []string{"A"})
+	a.NameBlock(t.Context(), m)
+	c.stops["A"]()
+	c.signedBy(m, "A")
+	c.commit(b, d)
+	c.edit("A", hasLeft, b, d)
+	c.void(b, d)
+	c.untilFree(b, d)
+}
+
+func TestRetiredKeyGivesUpTheSecretOnAllNodes(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "A", "B", "N").upgrade()
+	a, b := n.running("A"), n.running("B")
+	n.private(a, 0, nil, box, "B")
+	n.commit(a, b)
+	x := n.rotate("A", "N", b)
+	n.until("the key is retired", func() bool { n.commit(x, b); return x.Ledger.Registry.AreRetired([]string{"A"}) })
+	group := wire.PartiesHash(ab)
+	secret := b.Ledger.Registry.Standing(group).Key
+	n.signedBy(b.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: b.Block(), Number: 1, Span: wire.Span{First: 1, Last: 1}}, ab, []string{"B"}), "A")
+	n.commit(x, b)
+	hash := make([]byte, 64)
+	n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, n.account(1), 0)))
+	n.commit(x, b)
+	if len(x.CurrentHolds()) != len(b.CurrentHolds()) {
+		t.Errorf("held on the new key: %+v; on B: %+v", x.Status().Held, b.Status().Held)
+	}
+}
+
+func TestOutsiderCannotSuppressANotice(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	ad := []string{"A", "D"}
+	c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	forged, real := removal(d, ad, []string{"A"}, []string{"D"}, make([]byte, 32)), removal(b, ab, []string{"A"}, []string{"B"}, common.Hash{1}.Bytes())
+	forged.Decision.Proposal = real.Decision.Proposal
+	c.signedBy(forged, "D")
+	c.commit(a)
+	c.signedBy(real, "B")
+	c.commit(a)
+	if all := a.Ledger.Registry.NoticesFor(a.Manager.LastIdentity()); len(all) != 2 {
+		t.Error("notices:", len(all), all[0].Authors())
+	}
+}
+
+func TestLostVoteDoesNotCountIfTheStateIsOlderThanTheChain(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, contract := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	c.backUp("A")
+	c.commit(c.all()...)
+	marker := c.withheldWrite(contract)
+	saved := c.commit(c.all()...)
+	a = c.nodes["A"]
+	c.wait(a, saved)
+	offer, _ := a.Offer(wire.PartiesHash([]string{"A", "D"}))
+	hash, err := a.Void(t.Context(), offer.ID, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.commit(a)
+	vote, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
+	c.stores["A"] = c.copyOf(c.backups["A"].store)
+	c.goBack(saved)
+	a, d = c.nodes["A"], c.nodes["D"]
+	c.commit(a)
+	c.deliver("D", "A")
+	c.untilFree(a, d)
+	c.wantReceipt(marker, "", a)
+	c.wantValue(contract, 0, 80, a)
+	c.publishRecord(t.Context(), vote.Data(), common.Address{})
+	offer.Decision.Number = 1
+	d.PublishAlone(t.Context(), offer.Motion)
+	c.commit(a)
+	c.wantNoAlarm(a)
+	c.wantReceipt(marker, "", a)
+}

@@ -122,6 +122,12 @@ def test_regeneration_keeps_keys_and_genesis(network: NetworkDirectory) -> None:
     written = {
         path: defaults.sub(b"", each) if isinstance(each, bytes) else each for path, each in contents(network).items()
     }
+    # Two of its timeouts have changed since.
+    for old, new in (
+        (b'precommit = "300ms"', b'precommit = "50ms"'),
+        (b'propose_delta = "1s"', b'propose_delta = "2s"'),
+    ):
+        present = {path: each.replace(old, new) if isinstance(each, bytes) else each for path, each in present.items()}
     assert written.items() >= present.items()
     assert network.load().nodes == before.nodes
 

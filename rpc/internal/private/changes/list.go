@@ -49,6 +49,8 @@ type PartyChange struct {
 	HasApproved bool           `json:"-"`                // no approval of this node is missing
 	Initiator   common.Address `json:"-"`                // account that proposed, and may cancel
 	Recipient   common.Address `json:"-"`                // if set, the only account that votes for a new party
+
+	record common.Hash // the transaction of a notice
 }
 
 // Page selects a part of a list that is sorted by address. The zero value selects all.

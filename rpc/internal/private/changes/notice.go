@@ -16,11 +16,14 @@ import (
 )
 
 // readNotices returns the notices whose proposals have arrived, as changes of parties. It leaves out those that version 4 has
-// applied by itself, which have an account.
+// applied by itself, which have an account. The operator names a notice by its address, so of several with the same address only
+// one is listed, an open one if possible.
 func (c *Changes) readNotices(ctx context.Context, wanted func(statedb.Notice) bool) (all []PartyChange, _ error) {
-	for _, n := range c.Registry.NoticesFor(c.manager.LastIdentity()) {
+	notices := c.Registry.NoticesFor(c.manager.LastIdentity())
+	slices.SortStableFunc(notices, func(a, b statedb.Notice) int { return cmp.Compare(min(a.Answer, 1), min(b.Answer, 1)) })
+	for _, n := range notices {
 		address := n.Content().Proposal
-		if !wanted(n) || c.ProposalAt(&address) != nil {
+		if !wanted(n) || c.ProposalAt(&address) != nil || slices.ContainsFunc(all, func(listed PartyChange) bool { return listed.Address == address }) {
 			continue
 		}
 		p, isKnown := c.noticed.Get(n.Transaction)
@@ -35,7 +38,8 @@ func (c *Changes) readNotices(ctx context.Context, wanted func(statedb.Notice) b
 		}
 		change := PartyChange{
 			Address: address, ChangeRequest: p.Request(), Parties: p.Before, Proposer: n.Authors()[0], Approved: n.Signers, Missing: n.Own,
-			State: map[uint8]string{0: ledger.ChangeOpen, wire.Acceptance: ledger.ChangeDone, wire.Objection: ledger.ChangeDeclined}[n.Answer], WasAbsent: true, IsNotice: true,
+			State:     map[uint8]string{0: ledger.ChangeOpen, wire.Acceptance: ledger.ChangeDone, wire.Objection: ledger.ChangeDeclined}[n.Answer],
+			WasAbsent: true, IsNotice: true, record: n.Transaction,
 		}
 		if n.Answer == wire.Acceptance {
 			change.Approved, change.Missing, change.HasApproved = wire.Union(n.Signers, n.Own), []string{}, true
@@ -58,10 +62,13 @@ func (c *Changes) CheckNoNotice(ctx context.Context, parties []string) error {
 // AnswerNotice accepts a change that has removed this node as absent, or objects to it. It returns nil if the address has no such
 // change. A change without tags takes the objection as a vote.
 func (k *Keeper) AnswerNotice(ctx context.Context, address common.Address, accepts bool) (*common.Hash, error) {
-	notices := k.Registry.NoticesFor(k.manager.LastIdentity())
-	i := slices.IndexFunc(notices, func(n statedb.Notice) bool { return n.Content().Proposal == address })
-	if p := k.ProposalAt(&address); i < 0 || p != nil && p.ID(address) != notices[i].Content().Change {
-		return nil, nil
+	listed, err := k.Changes.readNotices(ctx, func(n statedb.Notice) bool { return n.Content().Proposal == address })
+	applied, notices := k.ProposalAt(&address), k.Registry.NoticesFor(k.manager.LastIdentity())
+	i := slices.IndexFunc(notices, func(n statedb.Notice) bool {
+		return len(listed) > 0 && n.Transaction == listed[0].record || applied != nil && applied.ID(address) == n.Content().Change
+	})
+	if i < 0 || err != nil {
+		return nil, err
 	}
 	n := notices[i]
 	answer := wire.Motion{Decision: *n.Content(), Parties: n.Motion.Parties}

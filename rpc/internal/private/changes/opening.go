@@ -129,7 +129,7 @@ func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 	identity, g := k.manager.LastIdentity(), k.Registry.Standing(wire.PartiesHash(m.Parties))
 	if m.Decision.Number < uint64(g.Secrets) && g.Key.Opened <= m.Decision.Block {
 		return fmt.Errorf("the group was opened in block %d, which the sender's node has passed with an earlier release: repair that "+
-			"node's private-state with `quorumkit node repair`", g.Key.Opened)
+			"node's private-state with `node repair`", g.Key.Opened)
 	} else if m.Decision.Number < uint64(g.Secrets) {
 		return nil // two parties open the group at once, and the chain ignores the second
 	} else if g.IsOpen() || m.Decision.Number > uint64(g.Secrets) {

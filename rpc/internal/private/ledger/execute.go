@@ -58,7 +58,7 @@ func (x *Executor) runBlock(ctx context.Context, b *statedb.Fetched, isLatest bo
 		return err
 	}
 	if b.Number() > from.Scanned {
-		if err := x.noteLeftOut(r, new(statedb.StoredBlock)); err != nil {
+		if err := errors.Join(x.promiseForOldSteps(r), x.noteLeftOut(r, new(statedb.StoredBlock))); err != nil {
 			return err
 		}
 	}

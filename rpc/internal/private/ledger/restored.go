@@ -52,7 +52,16 @@ func (x *Executor) undoAfterBackup(ctx context.Context) error {
 
 // leaveChainAfter undoes the blocks after one. It takes several steps, so the file lets a process that is killed finish them.
 func (x *Executor) leaveChainAfter(ctx context.Context, last common.Hash) error {
-	if err := os.WriteFile(filepath.Join(x.Store.Path, RestoredFile), []byte(last.Hex()), 0o600); err != nil {
+	path := filepath.Join(x.Store.Path, RestoredFile)
+	file, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_SYNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteString(last.Hex())
+	if err = errors.Join(err, file.Close()); err == nil {
+		err = os.Rename(file.Name(), path)
+	}
+	if err != nil {
 		return err
 	}
 	return x.undoAfterBackup(ctx)
@@ -74,19 +83,49 @@ func (x *Executor) promiseLostVotes(ctx context.Context, last uint64) error {
 			return err
 		}
 		// The state may be newer than the chain, and then has the votes themselves.
-		firsts := []wire.Position{x.holds[group].At, votes.Open.First, votes.Promised.First}
+		firsts := []wire.Position{x.holds[group].At, votes.Open.First}
+		if !votes.IsVoid(votes.Promised.First) {
+			firsts = append(firsts, votes.Promised.First)
+		}
 		for _, each := range votes.Voided {
 			if each.In > last {
 				firsts = append(firsts, each.First)
 			}
 		}
-		if firsts = slices.DeleteFunc(firsts, func(at wire.Position) bool { return at == 0 || at.Block() > last }); len(firsts) == 0 {
-			continue
+		if firsts = slices.DeleteFunc(firsts, func(at wire.Position) bool { return at == 0 || at.Block() > last }); len(firsts) > 0 {
+			if err := x.promiseFrom(group, votes, slices.Min(firsts), last); err != nil {
+				return err
+			}
 		}
-		promised := statedb.Promise{Number: votes.Number + lostVotes, Span: wire.Span{First: slices.Min(firsts), Last: wire.PositionOf(last, wire.LastStep)}, IsWide: true}
-		if err := statedb.Save(x.Journal.Db, wire.Key(wire.PromiseKey, group[:]), promised, pebble.Sync); err != nil {
-			return x.Journal.Blame(err)
+	}
+	return x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(statedb.RestoredKey), last, pebble.Sync))
+}
+
+// promiseForOldSteps is promiseLostVotes for the steps of a block that begin to wait only now, as the state is older than the chain.
+func (x *Executor) promiseForOldSteps(r *blockRun) error {
+	var last uint64
+	if len(r.Waiting) == 0 || r.block.Number() <= x.lastServed.Number { // those have run before the restore, or since
+		return nil
+	} else if _, err := x.Journal.Load(wire.Key(statedb.RestoredKey), &last); err != nil || r.block.Number() > last {
+		return x.Journal.Blame(err)
+	}
+	for _, step := range r.Waiting {
+		for _, group := range step.Groups {
+			votes, err := x.Ballot(group, x.Manager.LastIdentity().Keys)
+			if err == nil && step.Lacks() && votes.Promised.Last.Block() < r.block.Number() {
+				err = x.promiseFrom(group, votes, step.At, last)
+			}
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return nil
+}
+
+func (x *Executor) promiseFrom(group common.Hash, votes statedb.Ballot, first wire.Position, last uint64) error {
+	promised := statedb.Promise{
+		Number: votes.Number + lostVotes, Span: wire.Span{First: first, Last: wire.PositionOf(last, wire.LastStep)}, IsWide: first.IsTransaction(),
+	}
+	return x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(wire.PromiseKey, group[:]), promised, pebble.Sync))
 }

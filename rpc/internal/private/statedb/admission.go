@@ -55,6 +55,9 @@ func (r *Registry) WouldCount(d *wire.Decided) (*wire.Decided, bool) {
 func (r *Registry) trusted(given *wire.Decided) *wire.Decided {
 	d := *given
 	if !wire.Overlaps(d.Signers, wire.Without(d.Own, r.retired...)) {
+		if d.Content().Kind == wire.VoidVote { // it counts like another party's, as it can give up the secret on the other nodes
+			d.Own = nil
+		}
 		d.Signers = wire.Without(d.Signers, d.Own...)
 	}
 	if later := d.Motion.Flagged(wire.FlagAfter); d.Content().Kind == wire.VoidVote && len(later) == 1 {

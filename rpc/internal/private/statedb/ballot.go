@@ -97,7 +97,7 @@ func (g *openedGroup) endOneVote(block uint64) bool {
 				continue
 			}
 			for _, each := range g.ended[subject].reaches {
-				if slices.Contains(d.Own, approver) && !slices.ContainsFunc(g.voided, func(v voided) bool { return v.Reach == each }) {
+				if slices.Contains(vote.Own, approver) && !slices.ContainsFunc(g.voided, func(v voided) bool { return v.Reach == each }) {
 					g.voided = append(g.voided, voided{each, block})
 				}
 			}
@@ -119,8 +119,8 @@ func (g *openedGroup) reachesOf(d *wire.Decided, block uint64) []Reach {
 		return []Reach{{lacking, false}}
 	}
 	first := d.Content()
-	for _, voter := range d.Motion.Voters() {
-		if vote := g.open[voter].Content(); vote.Block < first.Block || vote.Block == first.Block && vote.Span.Last > first.Span.Last {
+	for i, voter := range d.Motion.Voters() { // an absent party may have cast the same vote, and has no say
+		if vote := g.open[voter].Content(); i == 0 || vote.Block < first.Block || vote.Block == first.Block && vote.Span.Last > first.Span.Last {
 			first = vote
 		}
 	}
@@ -193,7 +193,7 @@ func (r *Registry) Ballot(group common.Hash, own []string) (b Ballot) {
 	}
 	b.Voided = g.voided
 	for _, party := range own {
-		if b.Number = max(b.Number, g.numbers[party]); g.open[party] != nil {
+		if b.Number = max(b.Number, g.numbers[party]); g.open[party] != nil && g.open[party].IsOwn() {
 			b.Open = Reach{g.open[party].Content().Span, g.open[party].Content().IsWide()}
 		}
 	}

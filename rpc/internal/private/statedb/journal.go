@@ -33,6 +33,7 @@ const (
 	HasRunKey      = 't' // hash of a marker without a tag: nothing; it has counted before the end of those
 	LastServedKey  = 'H' // head
 	TagsOnlyKey    = 'T'
+	RestoredKey    = 'R' // the last block that the chain has kept in its latest restore
 )
 
 func OpenJournal(path string, secret []byte, state *Store) (*Journal, error) {

@@ -23,14 +23,15 @@ func (r *Registry) takesNotice(d *wire.Decided) bool {
 	}
 	unanswered := 0
 	for _, earlier := range r.notices {
-		if earlier.Content().Proposal == m.Decision.Proposal || earlier.Content().Change == m.Decision.Change {
-			return false // the operator names a notice by its address
-		}
-		if r.answers[earlier.Content().Change] == nil && earlier.Authors()[0] == authors[0] && slices.Equal(earlier.Motion.Flagged(wire.FlagBefore), before) {
+		if earlier.Authors()[0] != authors[0] || !slices.Equal(earlier.Motion.Flagged(wire.FlagBefore), before) {
+			continue // one party must not crowd out another's notice
+		} else if earlier.Content().Change == m.Decision.Change {
+			return false
+		} else if r.answers[earlier.Content().Change] == nil {
 			unanswered++
 		}
 	}
-	return unanswered < MaxNotices
+	return unanswered < MaxNotices && r.changes[m.Decision.Change] == nil
 }
 
 // takesAnswer reports whether this node's answer to a notice is later than its last one, as any account can send an old one again.

@@ -163,7 +163,7 @@ def test_account_and_version_are_returned() -> None:
         ({"to": "0x1234"}, "to: not an address"),
         ({"to": "node1"}, "to: not bytes in hex"),
         ({"to": VALIDATORS}, "validator contract"),
-        ({"to": VALIDATORS, **LEGACY, "accessList": None}, "vote with `quorumkit validators add`"),
+        ({"to": VALIDATORS, **LEGACY, "accessList": None}, "vote with `validators add`"),
         ({"chainId": "0x1"}, "the transaction is for chain 1, and this is chain 1337"),
         ({"blobVersionedHashes": ["0x01" + "00" * 31]}, "this chain has no blob transactions"),
         ({"blobs": []}, "this chain has no blob transactions"),
