@@ -12,7 +12,6 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
-	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // emitter emits an event whose topic is its input.
@@ -62,7 +61,7 @@ func TestLogsAreFoundByTheIndexAlsoInAnEarlierStore(t *testing.T) {
 	stop()
 
 	a = n.node("A", path)
-	err := errors.Join(a.Store.Db.DeleteRange(wire.Key(wire.LogKey), statedb.UpperBound(wire.Key(wire.LogKey)), pebble.Sync), a.Store.Db.Delete(wire.Key(wire.IndexedKey), pebble.Sync))
+	err := errors.Join(a.Store.Db.DeleteRange(statedb.Key(statedb.LogKey), statedb.UpperBound(statedb.Key(statedb.LogKey)), pebble.Sync), a.Store.Db.Delete(statedb.Key(statedb.IndexedKey), pebble.Sync))
 	if err != nil {
 		t.Fatal(err)
 	}

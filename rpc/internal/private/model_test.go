@@ -175,7 +175,7 @@ func (n *network) digests(x *Node) map[common.Address]common.Hash {
 	defer done()
 	block := now.State.Block
 	for contract := range now.Contracts {
-		value, err := statedb.ReadAt(x.Store.Db, wire.Key(wire.DigestKey, contract[:]), block)
+		value, err := statedb.ReadAt(x.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), block)
 		total, failure := statedb.SumAt(x.Store.Db, contract, block)
 		if err != nil || failure != nil {
 			n.Fatal(err, failure)

@@ -143,7 +143,7 @@ func TestNodeKeepsNoRecordOfAStrangerAndFewOfAParty(t *testing.T) {
 	c, a, _, d := finalBoxes(t)
 	stored := func() (count int) {
 		c.commit(a)
-		statedb.Each(a.Store.Db, wire.Key(wire.DecisionKey), nil, func(_, _ []byte) (bool, error) { count++; return true, nil })
+		statedb.Each(a.Store.Db, statedb.Key(statedb.DecisionKey), nil, func(_, _ []byte) (bool, error) { count++; return true, nil })
 		return count
 	}
 	before := stored()
@@ -501,7 +501,7 @@ func TestNodeThatHasPassedTheOpeningGetsNoSecondSecret(t *testing.T) {
 	block := c.commit(a)
 	b := c.node("B", c.backups["B"].store)
 	header, _ := evm.HeaderAt(t.Context(), a.Chain.Geth, block)
-	statedb.Save(b.Store.Db, wire.Key(wire.HeadKey), statedb.Head{Number: block, Hash: header.Hash(), Scanned: block}, nil)
+	statedb.Save(b.Store.Db, statedb.Key(statedb.HeadKey), statedb.Head{Number: block, Hash: header.Hash(), Scanned: block}, nil)
 	b.Close()
 	c.startWith("B", c.backups["B"].store)
 	c.commit(c.all()...)
@@ -571,7 +571,7 @@ func TestRebuiltNodeRefusesUntilItHasTheBlockThatItHadBefore(t *testing.T) {
 	block := c.commit(c.all()...)
 	c.stops["A"]()
 	stopped := c.node("A", c.stores["A"])
-	statedb.Save(stopped.Journal.Db, wire.Key(statedb.LastServedKey), statedb.Head{Number: block + 2}, nil) // as if geth had lost two blocks
+	statedb.Save(stopped.Journal.Db, statedb.Key(statedb.LastServedKey), statedb.Head{Number: block + 2}, nil) // as if geth had lost two blocks
 	stopped.Close()
 	a := c.rebuild("A")
 	c.until("the node has run geth's blocks", func() bool { return a.Block() == block })

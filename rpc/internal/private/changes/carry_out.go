@@ -154,7 +154,7 @@ func (k *Keeper) ownSnapshot(h *statedb.Handover, state *statedb.State) (*stated
 		return nil, nil
 	}
 	var ran statedb.StoredBlock // from the same snapshot as the state
-	if _, err := statedb.Load(state.From, wire.Key(wire.BlockKey, wire.Number(h.Block)), &ran); err != nil {
+	if _, err := statedb.Load(state.From, statedb.Key(statedb.BlockKey, wire.Number(h.Block)), &ran); err != nil {
 		return nil, err
 	} else if slices.ContainsFunc(ran.Waiting, func(w statedb.Waiting) bool { return w.At == change.Step() && w.Cause != statedb.CauseState }) {
 		return nil, statedb.ErrBehind

@@ -63,13 +63,13 @@ func (c *Changes) StageImport(parts []ImportPart) error {
 				return err
 			}
 			discard(batch, part.Contract)
-		} else if has, err := state.Has(wire.Key(wire.AccountKey, part.Contract[:])); err != nil || !has {
+		} else if has, err := state.Has(statedb.Key(statedb.AccountKey, part.Contract[:])); err != nil || !has {
 			return errors.Join(err, fmt.Errorf("the first part of %v needs its account", part.Contract))
 		}
-		account, _ := state.Read(wire.Key(wire.AccountKey, part.Contract[:]))
-		batch.Set(statedb.Versioned(wire.Key(wire.AccountKey, part.Contract[:]), 0), account, nil)
+		account, _ := state.Read(statedb.Key(statedb.AccountKey, part.Contract[:]))
+		batch.Set(statedb.Versioned(statedb.Key(statedb.AccountKey, part.Contract[:]), 0), account, nil)
 		for slot, value := range part.Storage {
-			batch.Set(statedb.Versioned(wire.Key(wire.SlotKey, part.Contract[:], slot[:]), 0), common.TrimLeftZeroes(value[:]), nil)
+			batch.Set(statedb.Versioned(statedb.Key(statedb.SlotKey, part.Contract[:], slot[:]), 0), common.TrimLeftZeroes(value[:]), nil)
 		}
 	}
 	state.SaveCodesAndGroups(batch)
@@ -78,7 +78,7 @@ func (c *Changes) StageImport(parts []ImportPart) error {
 
 func discard(batch *pebble.Batch, contract common.Address) {
 	for _, kind := range statedb.ContractKinds {
-		prefix := wire.Key(kind, contract[:])
+		prefix := statedb.Key(kind, contract[:])
 		batch.DeleteRange(prefix, statedb.UpperBound(prefix), nil)
 	}
 }
@@ -170,4 +170,13 @@ func (c *Changes) checkImport(ctx context.Context, identity *tm.Identity, p *wir
 		return fmt.Errorf("this node has staged another state of %s than the proposer", tm.JoinWithAnd(differing))
 	}
 	return c.checkJoining(ctx, identity, p)
+}
+
+// sourceOf returns the state to hand over: that after the handover's block, or the staged one for a new import.
+func (c *Changes) sourceOf(h *statedb.Handover, state *statedb.State) (*statedb.State, error) {
+	if effect, err := state.Effect(h.Proposal, h.Address); err != nil || !h.IsImport() || effect == statedb.Applied {
+		return state, err
+	}
+	staged, _, err := c.staging()
+	return staged, err
 }

@@ -90,7 +90,7 @@ func (k *Keeper) checkUnusedSince(ctx context.Context, n statedb.Notice) error {
 		return cmp.Or(err, errors.New("the change's proposal has not arrived"))
 	}
 	for _, contract := range p.Contracts {
-		if _, changed, err := statedb.VersionAt(k.Store.Db, wire.Key(wire.DigestKey, contract[:]), math.MaxUint64); err != nil {
+		if _, changed, err := statedb.VersionAt(k.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), math.MaxUint64); err != nil {
 			return err
 		} else if parties, _ := k.Contract(contract); changed > n.At.Block() && slices.Equal(parties, p.Before) {
 			return fmt.Errorf("the parties have still used %v with this node after they say that they removed it: decline the change", contract)

@@ -254,7 +254,7 @@ func (c *Changes) UpgradeExtension(ctx context.Context, identity *tm.Identity, e
 	state, done := c.LatestState()
 	defer done()
 	needsVersion2 := len(c.Mandatory(contract)) > 0
-	err = statedb.EachAt(state.From, wire.Key(wire.ChildKey, contract[:]), state.Block, func(_, _ []byte) error {
+	err = statedb.EachAt(state.From, statedb.Key(statedb.ChildKey, contract[:]), state.Block, func(_, _ []byte) error {
 		needsVersion2 = true
 		return nil
 	})

@@ -157,7 +157,7 @@ func (k *Keeper) cast(ctx context.Context, approves bool, choose func(map[common
 	var err error
 	k.BetweenBlocks(func() { votes, err = k.promise(approves, choose) }) // so that no step runs while the node votes to void it
 	for _, vote := range votes {
-		if present := k.manager.LastIdentity().Keys[:1]; !wire.Overlaps(present, vote.Parties) { // see registry.trusted
+		if present := k.manager.LastIdentity().Keys[:1]; !wire.Overlaps(present, vote.Parties) { // see Registry.trusted
 			absent, expelled := vote.Flagged(wire.FlagAbsent), vote.Flagged(wire.FlagExpelled)
 			vote = k.chain.NewMotion(vote.Decision, wire.Union(vote.Parties, present), absent)
 			vote.SetFlag(wire.FlagExpelled, expelled)
@@ -199,7 +199,7 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 		if vote.Number = promised.Number; !approves {
 			vote.Span = wire.Span{}
 		}
-		if err := statedb.Save(k.Journal.Db, wire.Key(wire.PromiseKey, group[:]), promised, pebble.Sync); err != nil {
+		if err := statedb.Save(k.Journal.Db, statedb.Key(statedb.PromiseKey, group[:]), promised, pebble.Sync); err != nil {
 			return votes, err
 		}
 		votes = append(votes, offer.Motion)

@@ -86,7 +86,7 @@ func (c *Changes) warnings(ctx context.Context, p *wire.Proposal) ([]Warning, er
 	defer done()
 	warnings, search := []Warning{}, referenceSearch{state, candidates, map[common.Hash]codeReferences{}}
 	// One pass over the accounts, in the order of their addresses, is much faster than looking up each.
-	err := statedb.EachAt(state.From, wire.Key(wire.AccountKey), state.Block, func(key, value []byte) error {
+	err := statedb.EachAt(state.From, statedb.Key(statedb.AccountKey), state.Block, func(key, value []byte) error {
 		user, _ := statedb.ContractOf(key)
 		if before[user] == nil || !wire.IsSubset(before[user], p.Before) { // it can neither be changed nor use a contract that is
 			return nil
@@ -155,7 +155,7 @@ func (s referenceSearch) references(ctx context.Context, contract common.Address
 		return nil, ctx.Err()
 	}
 	found := maps.Clone(inCode)
-	err := statedb.EachAt(s.state.From, wire.Key(wire.SlotKey, contract[:]), s.state.Block, func(_, value []byte) error {
+	err := statedb.EachAt(s.state.From, statedb.Key(statedb.SlotKey, contract[:]), s.state.Block, func(_, value []byte) error {
 		s.scan(value, found)
 		return ctx.Err()
 	})

@@ -24,7 +24,7 @@ func Names(tx *types.Transaction, name []byte) bool {
 // missing payloads has each block with such a transaction. That index differs between nodes, and can have blocks of a chain that
 // was replaced, so only the block itself decides.
 func (c *Chain) WasNamed(ctx context.Context, state *statedb.State, name []byte) (found bool, err error) {
-	err = statedb.Each(state.From, wire.Key(wire.MissingKey, name), nil, func(at, _ []byte) (bool, error) {
+	err = statedb.Each(state.From, statedb.Key(statedb.MissingKey, name), nil, func(at, _ []byte) (bool, error) {
 		block := binary.BigEndian.Uint64(at[len(at)-8:])
 		if block > state.Block {
 			return true, nil

@@ -128,7 +128,7 @@ func (g *Overlay) enterCreation(from, to common.Address) {
 		g.View.witnesses[from] = must(g.View.private.Witnesses(from))
 	}
 	for creator := range g.ancestors(to) {
-		if must(g.View.contract(creator)) != nil && must(g.View.private.Has(statedb.ChildIDOf(to).Key(creator))) {
+		if must(g.View.contract(creator)) != nil && must(g.View.private.Has(statedb.KeyOfChild(creator, statedb.ChildIDOf(to)))) {
 			g.colliding = &to
 			return
 		}
@@ -146,7 +146,7 @@ func (g *Overlay) enterCreation(from, to common.Address) {
 func (g *Overlay) displaces(creator, a common.Address) bool {
 	v := g.View
 	own := v.registry.Standing(v.group)
-	mayBeOldChild := must(statedb.NewState(v.private.From, own.Cutoff).Has(wire.Key(wire.AccountKey, creator[:])))
+	mayBeOldChild := must(statedb.NewState(v.private.From, own.Cutoff).Has(statedb.Key(statedb.AccountKey, creator[:])))
 	isInvented := must(v.private.IsInvented(a, v.Tx.Parties)) && len(g.inheritedWitnesses(a)) == 0
 	return own.NeedsTagsIn(v.private.Block+1) && !mayBeOldChild && (isInvented || !must(v.registry.IsProtected(v.private, a)))
 }
@@ -179,7 +179,7 @@ func (g *Overlay) ancestors(a common.Address) iter.Seq[common.Address] {
 func (g *Overlay) recordChild(a common.Address) {
 	for creator := range g.ancestors(a) {
 		if g.touched[creator] != nil && !g.isGone(creator) {
-			g.View.private.SetFlag(statedb.ChildIDOf(a).Key(creator), true)
+			g.View.private.SetFlag(statedb.KeyOfChild(creator, statedb.ChildIDOf(a)), true)
 			return
 		}
 	}

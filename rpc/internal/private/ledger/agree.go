@@ -13,7 +13,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
-	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -224,7 +223,7 @@ func (a *Agreement) compare() {
 		_, isHeld := a.holdOf(claim.contract, claim.block)
 		isDue := claim.block <= a.Head.Number && !isHeld
 		if isDue {
-			own, err = statedb.ReadAt(a.Store.Db, wire.Key(wire.DigestKey, claim.contract[:]), claim.block)
+			own, err = statedb.ReadAt(a.Store.Db, statedb.Key(statedb.DigestKey, claim.contract[:]), claim.block)
 		}
 		if !isDue || err != nil {
 			a.pending[claim], a.next = true, min(a.next, claim.block)
@@ -251,7 +250,7 @@ func (a *Agreement) clearSettled(contract common.Address) {
 		if !a.disputed[claim] {
 			continue
 		}
-		if own, err := statedb.ReadAt(a.Store.Db, wire.Key(wire.DigestKey, contract[:]), claim.block); err == nil && common.BytesToHash(own) == claim.digest {
+		if own, err := statedb.ReadAt(a.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), claim.block); err == nil && common.BytesToHash(own) == claim.digest {
 			delete(a.disputed, claim)
 		}
 	}

@@ -26,24 +26,24 @@ type sharedDigests struct {
 // loadShared takes the sharedDigests out of the store, so that a run that is killed leaves none behind.
 func (a *Agreement) loadShared(directory string) error {
 	shared := new(sharedDigests)
-	if found, err := a.Store.Load(wire.Key(wire.SharedKey), shared); err != nil || !found {
+	if found, err := a.Store.Load(statedb.Key(statedb.SharedKey), shared); err != nil || !found {
 		return err
 	}
 	// After a restore, the other parties may have digests of blocks that are lost. A higher head is an earlier release's work.
 	if _, err := os.Stat(filepath.Join(directory, RestoredFile)); err != nil && a.Head.Number <= shared.Block {
 		a.shared = shared
 	}
-	return a.Store.Db.Delete(wire.Key(wire.SharedKey), pebble.Sync)
+	return a.Store.Db.Delete(statedb.Key(statedb.SharedKey), pebble.Sync)
 }
 
-// saveShared stores the sharedDigests after run has returned. Undone blocks may have removed contracts, whose digests the next
+// saveShared stores the sharedDigests after Run has returned. Undone blocks may have removed contracts, whose digests the next
 // start withdraws only if it finds nothing stored.
 func (a *Agreement) saveShared() error {
 	if a.shared == nil || a.recovery.rewinds > 0 || len(a.inHeldGroups) > 0 {
 		return nil
 	}
 	unsent := slices.Concat(a.shared.Unsent, slices.Collect(maps.Keys(a.unsent)), slices.Collect(maps.Keys(a.held)))
-	return statedb.Save(a.Store.Db, wire.Key(wire.SharedKey), sharedDigests{a.shared.Last, a.Head.Number, unsent}, pebble.Sync)
+	return statedb.Save(a.Store.Db, statedb.Key(statedb.SharedKey), sharedDigests{a.shared.Last, a.Head.Number, unsent}, pebble.Sync)
 }
 
 // resume schedules the digests that the transaction manager lacks at a start, and reports whether the manager has answered.
@@ -171,7 +171,7 @@ func (a *Agreement) takeUnsent() ([]tm.Digest, error) {
 		}
 		// Extensions are not compared: a new party knows those that the other parties have refused.
 		if len(parties) > 1 && a.Extensions[contract] == nil && a.isParty(contract) {
-			value, block, err := statedb.VersionAt(a.Store.Db, wire.Key(wire.DigestKey, contract[:]), a.Head.Number)
+			value, block, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), a.Head.Number)
 			if err != nil {
 				return digests, err
 			}

@@ -26,14 +26,14 @@ func (r *blockRun) noteAnnouncement(c *statedb.Candidate) error {
 	first := slices.IndexFunc(r.block.Candidates, func(each *statedb.Candidate) bool { return evm.Names(each.Tx, name) })
 	isTaken, err := r.chain.WasNamed(r.ctx, r.State, name)
 	if err == nil && !isTaken && r.block.Candidates[first] == c {
-		r.State.Changes[string(wire.Key(wire.AnnouncedKey, name))], r.IsRelevant = c.Tx.Data(), true
+		r.State.Changes[string(statedb.Key(statedb.AnnouncedKey, name))], r.IsRelevant = c.Tx.Data(), true
 	}
 	return err
 }
 
 // runStored runs a transaction that may be its own marker.
 func (r *blockRun) runStored(c *statedb.Candidate) error {
-	data, err := r.State.Read(wire.Key(wire.AnnouncedKey, AnnouncedName(c.Tx.Hash())))
+	data, err := r.State.Read(statedb.Key(statedb.AnnouncedKey, AnnouncedName(c.Tx.Hash())))
 	if err != nil {
 		return err
 	} else if len(data) == 0 {

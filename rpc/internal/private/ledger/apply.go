@@ -10,40 +10,6 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// applyChange changes the parties of contracts, at the end of the block with the last approval of a proposal without a tag.
-func (r *blockRun) applyChange(address common.Address) error {
-	opened, err := r.State.Account(address)
-	if err != nil || opened == nil || !opened.IsProposal() { // it may have been displaced
-		return err
-	}
-	p, err := r.State.Proposal(opened)
-	if err != nil {
-		return err
-	}
-	if refusal, err := r.Registry.CheckUntagged(r.State, p); refusal != nil || err != nil || p.IsTagged {
-		return err
-	}
-	identity, err := r.manager.Identity(r.ctx)
-	if err != nil {
-		return err
-	}
-	incoming := &statedb.Takeover{Handover: statedb.Handover{Proposal: p, Address: address, Block: r.block.Number()}, Manager: r.manager, Identity: identity}
-	if p.IsExtension {
-		return incoming.ApplyExtension(r.ctx, r.Results)
-	}
-	isApplied, err := r.State.ApplyOwnCopy(p, address, identity.Keys)
-	if err != nil || !wire.Overlaps(identity.Keys, p.After()) || len(p.Joining()) == 0 {
-		return err
-	}
-	// The state that was handed over is final, also for a present party: that party may have lost earlier payloads that
-	// the remaining parties never had.
-	awaited, err := incoming.Run(r.ctx, r.State)
-	if !isApplied {
-		r.Missing = append(r.Missing, awaited...)
-	}
-	return err
-}
-
 // Since version 4, votes only tell the nodes what their operators want. The change takes effect with a decision that all voters'
 // nodes then sign, so a vote that is withheld cannot move it. A further decision fixes the state that is handed over.
 

@@ -136,60 +136,6 @@ func (r *blockRun) runTagged(c *statedb.Candidate, k wire.TagKey, name []byte, p
 	return r.execute(c, t, payload.Sender)
 }
 
-// runUntagged runs a transaction of versions 1 to 3, unless its group has left those behind.
-func (r *blockRun) runUntagged(c *statedb.Candidate) error {
-	listed, err := statedb.Read(r.State.From, wire.Key(wire.ListedKey, c.At.Bytes()))
-	if err != nil {
-		return err
-	}
-	isTaken, err := r.Journal.TakesUntagged(c.Tx.Hash())
-	if err != nil {
-		return err
-	}
-	t := c.Untagged()
-	switch {
-	case listed == nil && !isTaken:
-		// The payload may arrive at any time, so only its sender's node lets it change the marker's receipt.
-		if c.Payload != nil && r.isOwn(c) && (t != nil || c.IsMarker()) {
-			r.reject(c, common.Hash{}, map[bool]string{true: ReasonMismatch, false: reasonUntagged}[t == nil])
-		}
-		return nil
-	case listed != nil && (t == nil || wire.PartiesHash(t.Parties) != common.Hash(listed)):
-		step := c.Step(common.Hash(listed))
-		step.Name = c.Name()
-		_, err := r.admitTransaction(c, step)
-		return err
-	case c.Payload == nil:
-		if c.IsMarker() || !c.Tx.Protected() { // other transactions only happen to have data of this length
-			r.UnopenedBy = append(r.UnopenedBy, c.Account)
-		}
-		return nil
-	case t == nil:
-		if c.IsMarker() && (!c.Payload.Proven || r.isOwn(c)) {
-			r.reject(c, common.Hash{}, ReasonMismatch)
-		}
-		return nil
-	}
-	group := r.State.AddGroup(t.Parties)
-	if g := r.Registry.Standing(group); g.IsFinal() && listed == nil {
-		hasList, err := r.Store.HasList(group)
-		if err != nil || hasList || g.NeedsTagsIn(r.block.Number()) {
-			if r.isOwn(c) {
-				r.reject(c, common.Hash{}, reasonUntagged)
-			}
-			return err
-		}
-	}
-	if mayRun, err := r.admitTransaction(c, c.Step(group)); !mayRun {
-		return err
-	}
-	return r.execute(c, t, c.Payload.Sender)
-}
-
-func (r *blockRun) isOwn(c *statedb.Candidate) bool {
-	return slices.Contains(r.manager.LastIdentity().Keys, c.Payload.Sender)
-}
-
 func (r *blockRun) reject(c *statedb.Candidate, group common.Hash, reason string) {
 	delete(r.tracers, c.Tx.Hash())
 	r.Receipts = append(r.Receipts, &wire.Receipt{

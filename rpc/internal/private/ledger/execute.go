@@ -11,7 +11,6 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/statedb"
-	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // errStartOver says that the executor has gone back, so that the blocks which it has fetched are not the next.
@@ -95,7 +94,7 @@ func (x *Executor) moveTo(to statedb.Head, r *blockRun, stored, before *statedb.
 		}
 	}
 	for _, contract := range changed {
-		if _, isChanged := r.State.Changes[string(wire.Key(wire.AccountKey, contract[:]))]; isChanged {
+		if _, isChanged := r.State.Changes[string(statedb.Key(statedb.AccountKey, contract[:]))]; isChanged {
 			if err := x.Directory.Update(r.State, contract); err != nil {
 				return err
 			}
@@ -120,5 +119,5 @@ func (x *Executor) saveHead() error {
 		return nil
 	}
 	x.saved = time.Now()
-	return statedb.Save(x.Store.Db, wire.Key(wire.HeadKey), x.Head, pebble.Sync)
+	return statedb.Save(x.Store.Db, statedb.Key(statedb.HeadKey), x.Head, pebble.Sync)
 }

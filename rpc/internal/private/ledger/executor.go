@@ -29,12 +29,12 @@ type Executor struct {
 	Manager         *tm.Client
 	Agreement       *Agreement    // must be called without the ledger's lock
 	OnDecision      func()        // called after a block that may make a decision or a handover due
-	wake            chan struct{} // of follow
-	isCurrent       atomic.Bool   // the node has had the payloads of all members that answer, since follow last looked
+	wake            chan struct{} // of Follow
+	isCurrent       atomic.Bool   // the node has had the payloads of all members that answer, since Follow last looked
 	always          []string      // see Settings
 	ExcludesEarlier func() bool   // see Settings
 
-	// Only follow uses these fields.
+	// Only Follow uses these fields.
 	arrived        *uint64       // cursor of the arrivals
 	arriving       chan arrivals // the answer to the open request for arrivals, if any
 	saved          time.Time     // when the head was last saved

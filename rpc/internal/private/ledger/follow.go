@@ -13,7 +13,6 @@ import (
 	"quorumkit.invalid/rpc/internal/filler"
 	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/statedb"
-	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 const (
@@ -127,7 +126,7 @@ func (x *Executor) Connect(ctx context.Context) error {
 	if _, err = x.Manager.Refresh(ctx, nil); err != nil {
 		return err
 	}
-	_, err = x.Store.Load(wire.Key(wire.ServedKey), &x.served)
+	_, err = x.Store.Load(statedb.Key(statedb.ServedKey), &x.served)
 	if err = errors.Join(err, x.completeUntaggedIndex(ctx), x.loadAlwaysSince(ctx)); err != nil {
 		return err
 	}
@@ -136,7 +135,7 @@ func (x *Executor) Connect(ctx context.Context) error {
 		var now uint64
 		if now, _, err = x.Manager.Arrivals(ctx, nil); err == nil {
 			x.arrived = &now
-			err = statedb.Save(x.Store.Db, wire.Key(wire.ArrivalKey), now, pebble.Sync)
+			err = statedb.Save(x.Store.Db, statedb.Key(statedb.ArrivalKey), now, pebble.Sync)
 		}
 	}
 	return err

@@ -30,13 +30,13 @@ func (r *Reader) GroupOf(parties []string, block uint64) (*statedb.Group, error)
 // RememberGroup makes GroupWithChainID find the group of these members before it has a contract.
 func (r *Reader) RememberGroup(parties []string) error {
 	hash := wire.PartiesHash(parties)
-	if known, err := statedb.Read(r.Store.Db, wire.Key(wire.PartiesKey, hash[:])); err != nil || known != nil {
+	if known, err := statedb.Read(r.Store.Db, statedb.Key(statedb.PartiesKey, hash[:])); err != nil || known != nil {
 		return err
 	}
 	if departed := r.manager.LastIdentity().Departed(parties); len(departed) > 0 {
 		return nil // they could not receive anything, and a client could fill the disk with such groups
 	}
-	return statedb.Save(r.Store.Db, wire.Key(wire.PartiesKey, hash[:]), parties, pebble.Sync)
+	return statedb.Save(r.Store.Db, statedb.Key(statedb.PartiesKey, hash[:]), parties, pebble.Sync)
 }
 
 // Groups returns the groups that this node is a party of after a block, as far as it knows them.
@@ -106,7 +106,7 @@ func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	defer done()
 	chain := statedb.GroupChain{ID: g.ChainID.Uint64()}
 	for group, until := wire.PartiesHash(g.Parties), state.Block; r.Registry.Standing(group).IsFinalAfter(until); {
-		origin, moved, err := statedb.VersionAt(state.From, wire.Key(wire.OriginKey, group[:]), until)
+		origin, moved, err := statedb.VersionAt(state.From, statedb.Key(statedb.OriginKey, group[:]), until)
 		if err != nil {
 			return chain, err
 		}

@@ -92,16 +92,16 @@ func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
 // loadHolds reads the first waiting step of each group, and the changes that wait. The caller holds the lock.
 func (l *Ledger) loadHolds() error {
 	found, state := holds{}, statedb.NewState(l.Store.Db, l.Head.Number)
-	for from := statedb.UpperBound(wire.Key(wire.WaitingKey, common.Hash{}.Bytes())); from != nil; {
+	for from := statedb.UpperBound(statedb.Key(statedb.WaitingKey, common.Hash{}.Bytes())); from != nil; {
 		start := from
 		from = nil
-		err := statedb.Each(l.Store.Db, wire.Key(wire.WaitingKey), start, func(at, value []byte) (_ bool, err error) {
+		err := statedb.Each(l.Store.Db, statedb.Key(statedb.WaitingKey), start, func(at, value []byte) (_ bool, err error) {
 			group := common.Hash(at[1:])
 			h := FirstWait{Since: cmp.Or(l.holds[group].Since, time.Now())}
 			if h.Parties, err = state.Parties(group); err == nil {
 				err = rlp.DecodeBytes(value, &h.Waiting)
 			}
-			found[group], from = h, statedb.UpperBound(wire.Key(wire.WaitingKey, group[:]))
+			found[group], from = h, statedb.UpperBound(statedb.Key(statedb.WaitingKey, group[:]))
 			return false, err
 		})
 		if err != nil {
@@ -145,7 +145,7 @@ func (a *Agreement) Describe(h FirstWait) string {
 func (l *Ledger) Ballot(group common.Hash, own []string) (statedb.Ballot, error) {
 	b := l.Registry.Ballot(group, own)
 	var promised statedb.Promise
-	_, err := l.Journal.Load(wire.Key(wire.PromiseKey, group[:]), &promised)
+	_, err := l.Journal.Load(statedb.Key(statedb.PromiseKey, group[:]), &promised)
 	if promised.Number > b.Number {
 		b.Promised, b.Number = statedb.Reach{Span: promised.Span, IsWide: promised.IsWide}, promised.Number
 	}

@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -25,7 +24,7 @@ const (
 func (x *Executor) note(incident statedb.Incident) error {
 	fmt.Printf("WARN %s\n", incident.Text)
 	incident.ID = crypto.Keccak256Hash([]byte(incident.Kind), incident.Transaction[:])
-	at := wire.Key(wire.IncidentKey, []byte(incident.Kind+incident.Sender))
+	at := statedb.Key(statedb.IncidentKey, []byte(incident.Kind+incident.Sender))
 	if earlier, err := statedb.Read(x.Store.Db, at); earlier != nil || err != nil {
 		return err
 	}
@@ -42,55 +41,10 @@ func (x *Executor) Acknowledge(ctx context.Context, id common.Hash) (bool, error
 	all, err := x.Store.Incidents()
 	for _, incident := range all {
 		if incident.ID == id {
-			return true, x.Store.Db.Delete(wire.Key(wire.IncidentKey, []byte(incident.Kind+incident.Sender)), pebble.Sync)
+			return true, x.Store.Db.Delete(statedb.Key(statedb.IncidentKey, []byte(incident.Kind+incident.Sender)), pebble.Sync)
 		}
 	}
 	return false, err
-}
-
-// noteServed stores the head as the last block whose results the node has offered for all groups. A payload that is withheld until
-// a restart then still counts as late, while one that a restored node fetches does not.
-func (x *Executor) noteServed() error {
-	if x.served >= x.Head.Number || x.IsSyncing() || !x.Agreement.hasAllPayloads(nil) {
-		return nil
-	}
-	x.served = x.Head.Number
-	return statedb.Save(x.Store.Db, wire.Key(wire.ServedKey), x.served, pebble.NoSync)
-}
-
-func (x *Executor) mayHaveServed(parties []string, block uint64) bool {
-	return block <= x.served || !x.IsSyncing() && x.Agreement.hasAllPayloads(parties)
-}
-
-// noteLatePayloads reports the transactions that are new in a block which the node took for complete.
-func (x *Executor) noteLatePayloads(r *blockRun, before *statedb.StoredBlock) error {
-	block, own := r.block.Number(), x.Manager.LastIdentity().Keys
-	for _, e := range r.Executed {
-		if e.Version >= wire.Version4 || before.Knows(e.Marker) || x.holds[wire.PartiesHash(e.Parties)].Covers(block) || !x.mayHaveServed(e.Parties, block) {
-			continue
-		}
-		// A member that was denied gets the change that removed it only when it is back.
-		if p := cmp.Or(x.ProposalAt(e.To), wire.DecodeProposal(e.Data, nil)); p != nil && wire.Overlaps(own, p.Absent()) {
-			continue
-		}
-		text := fmt.Sprintf("%s delivered the payload of %v late, at block %d: results of %s from block %d on have changed after this "+
-			"node could serve them", x.Manager.Names(e.Sender)[0], e.Marker, x.present, x.Manager.ListNames(e.Parties), block)
-		if err := x.note(statedb.Incident{Kind: IncidentRewritten, Block: block, Transaction: e.Marker, Sender: e.Sender, Text: text}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// noteOverruled reports that a decision changes the results from a block on.
-func (x *Executor) noteOverruled(d *wire.Decided, block uint64) error {
-	// The guard watches over what a group has served since it is final.
-	if x.Registry.Standing(wire.PartiesHash(d.Motion.Parties)).IsFinalAfter(block-1) || !x.mayHaveServed(d.Motion.Parties, block) {
-		return nil
-	}
-	text := fmt.Sprintf("the parties' decision in %v, which the account %v sent, leaves out what this node has run: results of %s from "+
-		"block %d on have changed after it could serve them", d.Transaction, d.Account, x.Manager.ListNames(d.Motion.Parties), block)
-	return x.note(statedb.Incident{Kind: IncidentRewritten, Block: block, Transaction: d.Transaction, Sender: x.Agreement.OwnerOf(d.Account), Text: text})
 }
 
 // noteLeftOut reports new contracts of other members that lack a party of always_for. Each member applies that setting itself.
@@ -128,10 +82,10 @@ func (x *Executor) loadAlwaysSince(ctx context.Context) (err error) {
 	if setting == nil {
 		setting = x.always
 	}
-	if _, err = x.Store.Load(wire.Key(wire.AlwaysKey), &stored); err == nil && !slices.Equal(stored.Setting, setting) {
+	if _, err = x.Store.Load(statedb.Key(statedb.AlwaysKey), &stored); err == nil && !slices.Equal(stored.Setting, setting) {
 		stored.Setting = setting
 		if stored.Since, err = x.Chain.Height(ctx); err == nil {
-			err = statedb.Save(x.Store.Db, wire.Key(wire.AlwaysKey), stored, pebble.Sync)
+			err = statedb.Save(x.Store.Db, statedb.Key(statedb.AlwaysKey), stored, pebble.Sync)
 		}
 	}
 	x.alwaysSince = stored.Since

@@ -227,7 +227,7 @@ func (a *Agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 func (a *Agreement) judgeLostReceipts(block uint64) error {
 	var entry statedb.ServedBlock
 	if len(a.differing) > 0 {
-		if _, err := a.Journal.Load(wire.Key(statedb.ServedBlockKey, wire.Number(block)), &entry); err != nil {
+		if _, err := a.Journal.Load(statedb.Key(statedb.ServedBlockKey, wire.Number(block)), &entry); err != nil {
 			return a.Journal.Blame(err)
 		}
 	}
@@ -244,7 +244,7 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 	if block >= a.Head.Number {
 		return nil
 	}
-	if existed, err := statedb.NewState(a.Store.Db, block).Has(wire.Key(wire.AccountKey, contract[:])); existed || err != nil {
+	if existed, err := statedb.NewState(a.Store.Db, block).Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
 		return err
 	}
 	first, err := a.Store.FirstBlockOf(contract)
@@ -252,7 +252,7 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 		if err != nil || !p.Names(contract) {
 			continue
 		}
-		_, changed, failure := statedb.VersionAt(a.Store.Db, wire.Key(wire.SlotKey, address[:], statedb.OutcomeSlot[:]), first)
+		_, changed, failure := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.SlotKey, address[:], statedb.OutcomeSlot[:]), first)
 		if change, ok := a.Registry.Change(p.ID(address)); ok {
 			changed = change.At.Block()
 		}

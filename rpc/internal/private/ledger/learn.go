@@ -44,7 +44,7 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 		first, err := x.FirstUntaggedUse(d.Motion.Parties, 0)
 		return errors.Join(err, x.undoFor(d, first))
 	case content.Kind == wire.Checkpoint:
-		if err := x.Store.Db.Set(wire.Key(wire.RelevantKey, wire.Number(content.Block)), nil, pebble.NoSync); err != nil {
+		if err := x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(content.Block)), nil, pebble.NoSync); err != nil {
 			return err
 		}
 		own, err := x.SnapshotOfGroup(d.Motion.Parties, content.Block)
@@ -81,7 +81,7 @@ func (x *Executor) undoFor(d *wire.Decided, block uint64) error {
 // lastUndecided returns the last block up to a given one whose results depend on no later decision. A vote, for instance, decides
 // about earlier blocks, so these have to run again if the vote is lost with its chain.
 func (x *Executor) lastUndecided(block uint64) (uint64, error) {
-	err := statedb.EachBackward(x.Store.Db, wire.Key(wire.DecisionKey), statedb.UpperBound(wire.Key(wire.DecisionKey)), func(_, value []byte) (bool, error) {
+	err := statedb.EachBackward(x.Store.Db, statedb.Key(statedb.DecisionKey), statedb.UpperBound(statedb.Key(statedb.DecisionKey)), func(_, value []byte) (bool, error) {
 		var d wire.Decided
 		if err := rlp.DecodeBytes(value, &d); err != nil || d.At.Block() <= block {
 			return false, err
@@ -110,13 +110,13 @@ func (x *Executor) lastUndecided(block uint64) (uint64, error) {
 // forgetDecisions deletes the decisions after a block, as the chain has other blocks there now.
 func (x *Executor) forgetDecisions(after uint64) error {
 	db := x.Store.Db
-	if err := db.DeleteRange(wire.Key(wire.DecisionKey, wire.PositionOf(after+1, 0).Bytes()), statedb.UpperBound(wire.Key(wire.DecisionKey)), pebble.Sync); err != nil {
+	if err := db.DeleteRange(statedb.Key(statedb.DecisionKey, wire.PositionOf(after+1, 0).Bytes()), statedb.UpperBound(statedb.Key(statedb.DecisionKey)), pebble.Sync); err != nil {
 		return err
 	}
 	if err := x.Registry.Load(db); err != nil {
 		return err
 	}
-	return statedb.Each(db, wire.Key(wire.ListedKey), nil, func(at, group []byte) (bool, error) {
+	return statedb.Each(db, statedb.Key(statedb.ListedKey), nil, func(at, group []byte) (bool, error) {
 		if x.Registry.Standing(common.Hash(group)).IsFinal() {
 			return true, nil
 		}

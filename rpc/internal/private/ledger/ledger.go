@@ -64,10 +64,10 @@ func OpenLedger(path string, secret []byte) (*Ledger, error) {
 		Journal: journal, differing: map[common.Hash]uint64{}, Store: store, moved: make(chan struct{}), decoded: lru.NewBasicLRU[uint64, blockResults](maxDecodedBlocks),
 		callers: lru.NewCache[common.Address, bool](maxCachedCallers), RecoveryWait: func() time.Duration { return defaultRecoveryWait },
 	}
-	if _, err = store.Load(wire.Key(wire.HeadKey), &l.Head); err == nil {
+	if _, err = store.Load(statedb.Key(statedb.HeadKey), &l.Head); err == nil {
 		l.Directory, err = store.Directory()
 	}
-	_, checkedErr := store.Load(wire.Key(wire.CheckedKey), &l.checked)
+	_, checkedErr := store.Load(statedb.Key(statedb.CheckedKey), &l.checked)
 	if err = errors.Join(err, checkedErr, l.unopened.load(store.Db), l.Registry.Load(store.Db), l.loadHolds()); err != nil {
 		return nil, errors.Join(err, l.CloseStores())
 	}
@@ -130,7 +130,7 @@ func (l *Ledger) At(block uint64) (then *statedb.State, done func() error, err e
 	return statedb.NewState(snapshot, block), snapshot.Close, nil
 }
 
-// LatestState is like at, for the last block that has run.
+// LatestState is like At, for the last block that has run.
 func (l *Ledger) LatestState() (state *statedb.State, done func() error) {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
@@ -198,7 +198,7 @@ func (l *Ledger) Mandatory(a common.Address) []string {
 func (l *Ledger) Marker(alias common.Hash) (common.Hash, bool) {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
-	value, err := statedb.ReadAt(l.Store.Db, wire.Key(wire.AliasKey, alias[:]), l.Head.Number)
+	value, err := statedb.ReadAt(l.Store.Db, statedb.Key(statedb.AliasKey, alias[:]), l.Head.Number)
 	return common.BytesToHash(value), err == nil && len(value) > 0
 }
 
@@ -224,7 +224,7 @@ func (l *Ledger) resultsOf(block uint64) (blockResults, error) {
 		return results, nil
 	}
 	var found statedb.StoredBlock
-	if _, err := l.Store.Load(wire.Key(wire.BlockKey, wire.Number(block)), &found); err != nil {
+	if _, err := l.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(block)), &found); err != nil {
 		return blockResults{}, err
 	}
 	found.Block(block, false)

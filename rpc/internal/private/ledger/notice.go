@@ -18,13 +18,13 @@ func (x *Executor) mayConcernContracts(notice *wire.Decided) bool {
 
 // undoForAnswer goes back to the block of a change whose effect on this node differs from the answer.
 func (x *Executor) undoForAnswer(d *wire.Decided) error {
-	effect, block, err := statedb.VersionAt(x.Store.Db, wire.Key(wire.EffectKey, d.Content().Change[:]), x.Head.Number)
+	effect, block, err := statedb.VersionAt(x.Store.Db, statedb.Key(statedb.EffectKey, d.Content().Change[:]), x.Head.Number)
 	if isAccepted := d.Content().Kind == wire.Acceptance; err != nil || isAccepted == (len(effect) > 0) {
 		return err
 	} else if isAccepted {
 		block = wire.Position(d.Content().Number).Block()
 	}
-	return errors.Join(x.Store.Db.Set(wire.Key(wire.RelevantKey, wire.Number(block)), nil, pebble.NoSync), x.undoFrom(block))
+	return errors.Join(x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(block)), nil, pebble.NoSync), x.undoFrom(block))
 }
 
 // dependsOnNotice reports whether a transaction is signed for the chain id that its group has if an open notice is true.

@@ -65,7 +65,7 @@ func Open(settings Settings) (*Executor, error) {
 	return x, nil
 }
 
-// Stop closes the stores. follow must have returned.
+// Stop closes the stores. Follow must have returned.
 func (x *Executor) Stop() error {
 	x.geth.Close()
 	return errors.Join(x.Agreement.saveShared(), x.Ledger.CloseStores())

@@ -87,7 +87,7 @@ func (r *Reader) Results(block uint64) (statedb.Block, error) {
 		return statedb.Block{}, errNotRun(block)
 	}
 	var found statedb.StoredBlock
-	_, err := r.Store.Load(wire.Key(wire.BlockKey, wire.Number(block)), &found)
+	_, err := r.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(block)), &found)
 	return found.Block(block, false), err
 }
 
@@ -101,7 +101,7 @@ func (r *Reader) Creation(a common.Address) (*common.Hash, error) {
 		return nil, err
 	}
 	var found statedb.StoredBlock
-	if _, err := r.Store.Load(wire.Key(wire.BlockKey, wire.Number(first)), &found); err != nil {
+	if _, err := r.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(first)), &found); err != nil {
 		return nil, err
 	}
 	return found.Creation(a), nil

@@ -36,7 +36,7 @@ type NotCompared struct {
 }
 
 // recovery follows the comparisons of payloads that the transaction manager makes with all members at its start. The node is
-// current with a member once the comparison is done and the fetched payloads have run. agreement.mu guards the fields.
+// current with a member once the comparison is done and the fetched payloads have run. Agreement.mu guards the fields.
 type recovery struct {
 	identity   *tm.Identity              // nil until the transaction manager has answered
 	startClock uint64                    // the manager's clock in its first answer

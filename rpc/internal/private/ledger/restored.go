@@ -98,7 +98,7 @@ func (x *Executor) promiseLostVotes(ctx context.Context, last uint64) error {
 			}
 		}
 	}
-	return x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(statedb.RestoredKey), last, pebble.Sync))
+	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.RestoredKey), last, pebble.Sync))
 }
 
 // promiseForOldSteps is promiseLostVotes for the steps of a block that begin to wait only now, as the state is older than the chain.
@@ -106,7 +106,7 @@ func (x *Executor) promiseForOldSteps(r *blockRun) error {
 	var last uint64
 	if len(r.Waiting) == 0 || r.block.Number() <= x.lastServed.Number { // those have run before the restore, or since
 		return nil
-	} else if _, err := x.Journal.Load(wire.Key(statedb.RestoredKey), &last); err != nil || r.block.Number() > last {
+	} else if _, err := x.Journal.Load(statedb.Key(statedb.RestoredKey), &last); err != nil || r.block.Number() > last {
 		return x.Journal.Blame(err)
 	}
 	for _, step := range r.Waiting {
@@ -127,5 +127,5 @@ func (x *Executor) promiseFrom(group common.Hash, votes statedb.Ballot, first wi
 	promised := statedb.Promise{
 		Number: votes.Number + lostVotes, Span: wire.Span{First: first, Last: wire.PositionOf(last, wire.LastStep)}, IsWide: first.IsTransaction(),
 	}
-	return x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(wire.PromiseKey, group[:]), promised, pebble.Sync))
+	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.PromiseKey, group[:]), promised, pebble.Sync))
 }

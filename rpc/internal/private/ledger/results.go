@@ -18,15 +18,15 @@ import (
 func BlocksWithLogs(in pebble.Reader, from, to uint64, addresses []common.Address, topics [][]common.Hash) (blocks []uint64, err error) {
 	var prefixes [][]byte
 	for _, address := range addresses {
-		prefixes = append(prefixes, wire.Key(wire.LogKey, common.LeftPadBytes(address[:], common.HashLength)))
+		prefixes = append(prefixes, statedb.Key(statedb.LogKey, common.LeftPadBytes(address[:], common.HashLength)))
 	}
 	if len(addresses) == 0 && len(topics) > 0 {
 		for _, topic := range topics[0] {
-			prefixes = append(prefixes, wire.Key(wire.LogKey, topic[:]))
+			prefixes = append(prefixes, statedb.Key(statedb.LogKey, topic[:]))
 		}
 	}
 	if prefixes == nil {
-		prefixes = [][]byte{wire.Key(wire.RelevantKey)}
+		prefixes = [][]byte{statedb.Key(statedb.RelevantKey)}
 	}
 	for _, prefix := range prefixes {
 		err := statedb.Each(in, prefix, slices.Concat(prefix, wire.Number(from)), func(at, _ []byte) (bool, error) {
@@ -66,7 +66,7 @@ func (r *Reader) Logs(ctx context.Context, q LogQuery) (logs []*types.Log, err e
 	}
 	for _, block := range blocks {
 		var found statedb.StoredBlock
-		if _, err := statedb.Load(state.From, wire.Key(wire.BlockKey, wire.Number(block)), &found); err != nil || ctx.Err() != nil {
+		if _, err := statedb.Load(state.From, statedb.Key(statedb.BlockKey, wire.Number(block)), &found); err != nil || ctx.Err() != nil {
 			return nil, cmp.Or(err, ctx.Err())
 		}
 		for _, log := range found.Block(block, false).LogsOn(q.Chain, q.Addresses) {

@@ -117,7 +117,7 @@ func (x *Executor) revisit(ctx context.Context, at uint64) error {
 	x.running.Lock()
 	defer x.running.Unlock()
 	var before statedb.StoredBlock
-	if _, err := x.Store.Load(wire.Key(wire.BlockKey, wire.Number(at)), &before); err != nil {
+	if _, err := x.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(at)), &before); err != nil {
 		return err
 	}
 	r := x.newRun(ctx, x.Chain, x.Store.Db, blocks[0])
@@ -135,7 +135,7 @@ func (x *Executor) revisit(ctx context.Context, at uint64) error {
 	if fits, err := r.onlyAddsTo(&before); err != nil {
 		return err
 	} else if !fits {
-		return errors.Join(x.Store.Db.Set(wire.Key(wire.RelevantKey, wire.Number(at)), nil, pebble.NoSync), x.undoFrom(at))
+		return errors.Join(x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(at)), nil, pebble.NoSync), x.undoFrom(at))
 	}
 	return x.commit(r, x.Head, &before, false)
 }
@@ -160,7 +160,7 @@ func (r *blockRun) onlyAddsTo(before *statedb.StoredBlock) (bool, error) {
 		return false, nil
 	}
 	for _, changed := range before.Changed {
-		if _, isChanged := r.State.Changes[string(changed)]; !isChanged && changed[0] != wire.DigestKey {
+		if _, isChanged := r.State.Changes[string(changed)]; !isChanged && changed[0] != statedb.DigestKey {
 			return false, nil
 		}
 	}
@@ -174,7 +174,7 @@ func (r *blockRun) onlyAddsTo(before *statedb.StoredBlock) (bool, error) {
 			continue
 		}
 		contract, _ := statedb.ContractOf([]byte(changed))
-		if _, last, err := statedb.VersionAt(r.State.From, wire.Key(wire.DigestKey, contract[:]), math.MaxUint64); err != nil || last > r.block.Number() {
+		if _, last, err := statedb.VersionAt(r.State.From, statedb.Key(statedb.DigestKey, contract[:]), math.MaxUint64); err != nil || last > r.block.Number() {
 			return false, err
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
-	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // arrivalsWait is the time for which new blocks wait for the list of arrivals. A transaction manager that does not answer
@@ -22,15 +21,6 @@ type arrivals struct {
 	cursor   uint64
 	payloads [][]byte
 	err      error
-}
-
-// Rerun makes the executor go back and run a block again, for a handover without tags.
-func (x *Executor) Rerun(block uint64) {
-	x.lock.Lock()
-	defer x.lock.Unlock()
-	if (x.rerunFrom == 0 || block < x.rerunFrom) && !x.Journal.IsTagsOnly.Load() {
-		x.rerunFrom = block
-	}
 }
 
 // rewind returns to the blocks that have to run again, mostly because their payloads have arrived late.
@@ -96,7 +86,7 @@ func (x *Executor) applyArrivals(ctx context.Context, next arrivals) error {
 			return fmt.Errorf("block %d: %w", block, err)
 		}
 	}
-	err := errors.Join(statedb.Save(batch, wire.Key(wire.ArrivalKey), next.cursor, nil), batch.Commit(&pebble.WriteOptions{Sync: late != nil}))
+	err := errors.Join(statedb.Save(batch, statedb.Key(statedb.ArrivalKey), next.cursor, nil), batch.Commit(&pebble.WriteOptions{Sync: late != nil}))
 	if err == nil {
 		x.arrived = &next.cursor
 	}

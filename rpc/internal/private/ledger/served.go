@@ -42,7 +42,7 @@ func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock) (map[com
 	}
 	state := statedb.NewState(l.Store.Db, block)
 	for _, changed := range found.Changed {
-		if changed[0] != wire.DigestKey {
+		if changed[0] != statedb.DigestKey {
 			continue
 		}
 		address, _ := statedb.ContractOf(changed)
@@ -78,7 +78,7 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 	var entry statedb.ServedBlock
 	wasServed := block <= x.lastServed.Number
 	if wasServed {
-		if _, err := x.Journal.Load(wire.Key(statedb.ServedBlockKey, wire.Number(block)), &entry); err != nil {
+		if _, err := x.Journal.Load(statedb.Key(statedb.ServedBlockKey, wire.Number(block)), &entry); err != nil {
 			return x.Journal.Blame(err)
 		}
 	}
@@ -107,7 +107,7 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 	if len(entry.Groups) == 0 {
 		return nil
 	}
-	return x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(statedb.ServedBlockKey, wire.Number(block)), entry, pebble.NoSync))
+	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.ServedBlockKey, wire.Number(block)), entry, pebble.NoSync))
 }
 
 func (x *Executor) stopGroup(group common.Hash, block uint64) error {
@@ -127,7 +127,7 @@ func (x *Executor) saveChecked(options *pebble.WriteOptions) error {
 	for _, block := range x.differing {
 		agreed = min(agreed, block-1)
 	}
-	return statedb.Save(x.Store.Db, wire.Key(wire.CheckedKey), agreed, options)
+	return statedb.Save(x.Store.Db, statedb.Key(statedb.CheckedKey), agreed, options)
 }
 
 // isAtNewBlock reports whether the next block can be checked at once. While a node catches up or runs blocks again, a later block may
@@ -157,8 +157,8 @@ func (x *Executor) checkUpToHead(ctx context.Context) error {
 		}
 		return true, cmp.Or(ctx.Err(), x.checkBlock(block, found, acknowledged...))
 	}
-	err = statedb.Each(x.Journal.Db, wire.Key(statedb.ServedBlockKey), wire.Key(statedb.ServedBlockKey, wire.Number(from)), func(at, _ []byte) (bool, error) {
-		if found, err := statedb.Read(x.Store.Db, wire.Key(wire.BlockKey, at[1:])); found != nil || err != nil {
+	err = statedb.Each(x.Journal.Db, statedb.Key(statedb.ServedBlockKey), statedb.Key(statedb.ServedBlockKey, wire.Number(from)), func(at, _ []byte) (bool, error) {
+		if found, err := statedb.Read(x.Store.Db, statedb.Key(statedb.BlockKey, at[1:])); found != nil || err != nil {
 			return true, err
 		}
 		return check(binary.BigEndian.Uint64(at[1:]), new(statedb.StoredBlock)) // all its results are gone
@@ -167,7 +167,7 @@ func (x *Executor) checkUpToHead(ctx context.Context) error {
 	if x.lastServed.Number > 0 {
 		first = from
 	}
-	err = cmp.Or(err, statedb.Each(x.Store.Db, wire.Key(wire.BlockKey), wire.Key(wire.BlockKey, wire.Number(first)), func(at, value []byte) (bool, error) {
+	err = cmp.Or(err, statedb.Each(x.Store.Db, statedb.Key(statedb.BlockKey), statedb.Key(statedb.BlockKey, wire.Number(first)), func(at, value []byte) (bool, error) {
 		var found statedb.StoredBlock
 		if err := rlp.DecodeBytes(value, &found); err != nil {
 			return false, err
@@ -190,7 +190,7 @@ func (x *Executor) checkUpToHead(ctx context.Context) error {
 // noteChecked lets the gate serve up to a block. The caller holds the lock.
 func (x *Executor) noteChecked(to statedb.Head) error {
 	x.checked, x.lastServed = to.Number, to
-	return errors.Join(x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(statedb.LastServedKey), to, pebble.NoSync)), x.saveChecked(pebble.NoSync))
+	return errors.Join(x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.LastServedKey), to, pebble.NoSync)), x.saveChecked(pebble.NoSync))
 }
 
 // forgetReplacedBlocks finds out whether the chain was replaced while the private state was being built again.
@@ -203,7 +203,7 @@ func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
 		return err
 	}
 	var last uint64
-	err := statedb.EachBackward(x.Journal.Db, wire.Key(statedb.ServedBlockKey), statedb.UpperBound(wire.Key(statedb.ServedBlockKey)), func(at, value []byte) (bool, error) {
+	err := statedb.EachBackward(x.Journal.Db, statedb.Key(statedb.ServedBlockKey), statedb.UpperBound(statedb.Key(statedb.ServedBlockKey)), func(at, value []byte) (bool, error) {
 		var entry statedb.ServedBlock
 		if err := rlp.DecodeBytes(value, &entry); err != nil {
 			return false, x.Journal.Blame(err)
@@ -229,8 +229,8 @@ func (x *Executor) forgetServed(after uint64) error {
 	batch := x.Journal.Db.NewBatch()
 	defer batch.Close()
 	err := x.Journal.Reopen(batch, 0, func(each statedb.ServedGroup) bool { return each.WrittenAt > after })
-	batch.DeleteRange(wire.Key(statedb.ServedBlockKey, wire.Number(after+1)), statedb.UpperBound(wire.Key(statedb.ServedBlockKey)), nil)
-	if err = errors.Join(err, statedb.Save(batch, wire.Key(statedb.LastServedKey), statedb.Head{Number: after}, nil)); err == nil {
+	batch.DeleteRange(statedb.Key(statedb.ServedBlockKey, wire.Number(after+1)), statedb.UpperBound(statedb.Key(statedb.ServedBlockKey)), nil)
+	if err = errors.Join(err, statedb.Save(batch, statedb.Key(statedb.LastServedKey), statedb.Head{Number: after}, nil)); err == nil {
 		err = batch.Commit(pebble.Sync)
 	}
 	if err == nil {
@@ -246,7 +246,7 @@ func (x *Executor) forgetServed(after uint64) error {
 func (x *Executor) reopenVoided(d *wire.Decided) error {
 	group := wire.PartiesHash(d.Motion.Parties)
 	var promised statedb.Promise
-	_, err := x.Journal.Load(wire.Key(wire.PromiseKey, group[:]), &promised)
+	_, err := x.Journal.Load(statedb.Key(statedb.PromiseKey, group[:]), &promised)
 	if err != nil || promised.Served == 0 || !x.Registry.Ballot(group, nil).IsVoid(promised.Served) {
 		return x.Journal.Blame(err)
 	}
@@ -256,7 +256,7 @@ func (x *Executor) reopenVoided(d *wire.Decided) error {
 		return wire.IsSubset(x.Registry.Standing(each.Group).Parties, d.Motion.Parties)
 	})
 	if promised.Served = 0; err == nil {
-		err = errors.Join(statedb.Save(batch, wire.Key(wire.PromiseKey, group[:]), promised, nil), batch.Commit(pebble.Sync))
+		err = errors.Join(statedb.Save(batch, statedb.Key(statedb.PromiseKey, group[:]), promised, nil), batch.Commit(pebble.Sync))
 	}
 	return x.Journal.Blame(err)
 }

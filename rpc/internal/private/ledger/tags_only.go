@@ -42,16 +42,16 @@ func (x *Executor) EndUntagged(next *statedb.Fetched) error {
 	err = x.Store.Records(x.Head.Number, func(_ uint64, found *statedb.StoredBlock) (more bool, err error) {
 		for _, receipt := range found.Receipts {
 			if receipt.Group == (common.Hash{}) {
-				err = errors.Join(err, x.Journal.Db.Set(wire.Key(statedb.HasRunKey, receipt.Transaction[:]), []byte{1}, pebble.NoSync))
+				err = errors.Join(err, x.Journal.Db.Set(statedb.Key(statedb.HasRunKey, receipt.Transaction[:]), []byte{1}, pebble.NoSync))
 			}
 		}
 		for _, step := range found.Waiting {
-			err = errors.Join(err, x.Journal.Db.Set(wire.Key(statedb.HasRunKey, step.Transaction[:]), []byte{1}, pebble.NoSync))
+			err = errors.Join(err, x.Journal.Db.Set(statedb.Key(statedb.HasRunKey, step.Transaction[:]), []byte{1}, pebble.NoSync))
 		}
 		return true, x.Journal.Blame(err)
 	})
 	if err == nil {
-		err = x.Journal.Blame(statedb.Save(x.Journal.Db, wire.Key(statedb.TagsOnlyKey), true, pebble.Sync))
+		err = x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.TagsOnlyKey), true, pebble.Sync))
 	}
 	x.Journal.IsTagsOnly.Store(err == nil)
 	return err

@@ -1,8 +1,6 @@
 package statedb
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -41,24 +39,6 @@ func (s *State) ApplyOwnCopy(p *wire.Proposal, address common.Address, own []str
 	}
 	nonces, err := s.Nonces(GroupBefore(p))
 	return true, errors.Join(err, s.moveGroup(p, address, own, nonces))
-}
-
-// ApplyExtension is applyChange for version 1.
-func (t *Takeover) ApplyExtension(ctx context.Context, found *Results) error {
-	address := t.Contracts[0]
-	contract, err := found.State.Account(address)
-	switch {
-	case err != nil:
-		return err
-	case contract == nil && wire.Overlaps(t.Identity.Keys, t.Add):
-		awaited, err := t.Run(ctx, found.State)
-		found.Missing = append(found.Missing, awaited...)
-		return err
-	case contract != nil && contract.Extension == t.Address:
-		contract.Parties, contract.Extension = found.State.AddGroup(t.After()), common.Address{}
-		found.State.SetAccount(address, *contract)
-	}
-	return nil
 }
 
 // CanApply checks a proposal against the contracts. Only their present parties can do that.
@@ -106,45 +86,12 @@ func (s *State) apply(p *wire.Proposal, left []byte) error {
 		contract.Parties, contract.Extension = after, common.Address{} // an open extension can no longer take effect
 		s.SetAccount(address, *contract)
 		if left != nil {
-			s.Changes[string(wire.Key(wire.LeftKey, address[:]))] = left
+			s.Changes[string(Key(LeftKey, address[:]))] = left
 		}
 	}
 	for _, c := range p.Children {
 		if p.Names(c.Factory) {
-			s.SetFlag(c.ID.Key(c.Factory), true)
-		}
-	}
-	return nil
-}
-
-// object undoes a change without tags on the nodes that it removed as absent, and has no effect elsewhere. Those nodes cannot verify
-// that they were no members, so without this one dishonest party could take a contract away from all the others.
-func (s *State) object(p *wire.Proposal, address common.Address) error {
-	for _, a := range p.Contracts {
-		left, err := s.Read(wire.Key(wire.LeftKey, a[:]))
-		if err != nil {
-			return err
-		}
-		if !bytes.Equal(left, address[:]) {
-			continue
-		}
-		contract, err := s.Account(a)
-		if err != nil {
-			return err
-		}
-		mandatory := contract.MandatoryParties()
-		for _, d := range p.Leave {
-			if i := slices.Index(mandatory, d.Successor); i >= 0 {
-				mandatory[i] = d.Party
-			}
-		}
-		contract.SetMandatory(mandatory)
-		contract.Parties = s.AddGroup(p.Before)
-		s.SetAccount(a, *contract)
-		s.SetFlag(wire.Key(wire.LeftKey, a[:]), false)
-		s.SetEffect(p, address, Void)
-		if p.MovesGroup() {
-			s.setGroup(GroupBefore(p))
+			s.SetFlag(KeyOfChild(c.Factory, c.ID), true)
 		}
 	}
 	return nil

@@ -80,24 +80,6 @@ func DecodeBlock(raw []byte, number uint64) (*types.Block, error) {
 // MaxRecordBytes is enough for a network of 900 members. A validator can put far longer transactions into a block.
 const MaxRecordBytes = 128 << 10
 
-// Untagged returns the private transaction of versions 1 to 3 that a public one stands for. It returns nil if the payload is
-// missing or does not belong to it, as with a copy of another account's marker. All parties decide this alike.
-func (c Candidate) Untagged() (t *wire.Transaction) {
-	switch {
-	case c.Payload == nil || c.Payload.Proven:
-		return nil
-	case c.IsMarker():
-		t = wire.Decode(c.Payload.Payload)
-	default:
-		t = wire.DecodeStored(c.Tx, c.Account, c.Payload)
-	}
-	if t == nil || t.Version >= wire.Version4 || t.From != c.Account || t.Nonce != c.Tx.Nonce() || !wire.IsSet(t.Parties) ||
-		!slices.Contains(t.Parties, c.Payload.Sender) {
-		return nil
-	}
-	return t
-}
-
 // MarkedHash returns the hash that GoQuorum's clients compute for a signed private transaction. They add 10 to v, and the
 // chain has the transaction without that mark.
 func MarkedHash(tx *types.Transaction) (hash common.Hash, ok bool) {

@@ -65,21 +65,21 @@ func (s *Store) Commit(to Head, b *Fetched, r *Results, before *StoredBlock, syn
 	r.State.SaveCodesAndGroups(batch)
 	r.index(batch, at)
 	if len(r.Receipts) > 0 || len(r.Waiting) > 0 || r.IsRelevant || before != nil && len(before.Waiting) > 0 {
-		if err := Save(batch, wire.Key(wire.BlockKey, wire.Number(at)), stored, nil); err != nil {
+		if err := Save(batch, Key(BlockKey, wire.Number(at)), stored, nil); err != nil {
 			return nil, nil, err
 		}
-		batch.Set(wire.Key(wire.RelevantKey, wire.Number(at)), nil, nil)
+		batch.Set(Key(RelevantKey, wire.Number(at)), nil, nil)
 		indexLogs(batch, at, r.Receipts)
 		saveIndexed(batch, to.Number)
 	}
-	Save(batch, wire.Key(wire.HeadKey), to, nil)
+	Save(batch, Key(HeadKey), to, nil)
 	return stored, contracts, batch.Commit(&pebble.WriteOptions{Sync: sync})
 }
 
 // index writes the keys that lead from markers and payloads to their block.
 func (r *Results) index(batch *pebble.Batch, block uint64) {
 	for _, receipt := range r.Receipts {
-		batch.Set(wire.Key(wire.MarkerKey, receipt.Transaction[:]), wire.Number(block), nil)
+		batch.Set(Key(MarkerKey, receipt.Transaction[:]), wire.Number(block), nil)
 	}
 	for _, e := range r.Executed {
 		if e.Version < wire.Version4 {
@@ -93,15 +93,15 @@ func (r *Results) index(batch *pebble.Batch, block uint64) {
 
 // saveIndexed notes that the indexes which earlier releases lack are complete up to a block.
 func saveIndexed(batch *pebble.Batch, block uint64) error {
-	return errors.Join(Save(batch, wire.Key(wire.IndexedKey), block, nil), Save(batch, wire.Key(wire.UntaggedUntilKey), block, nil))
+	return errors.Join(Save(batch, Key(IndexedKey), block, nil), Save(batch, Key(UntaggedUntilKey), block, nil))
 }
 
 func (s *State) SaveCodesAndGroups(batch *pebble.Batch) {
 	for hash, code := range s.Codes {
-		batch.Set(wire.Key(wire.CodeKey, hash[:]), code, nil)
+		batch.Set(Key(CodeKey, hash[:]), code, nil)
 	}
 	for hash, parties := range s.groups {
-		Save(batch, wire.Key(wire.PartiesKey, hash[:]), parties, nil)
+		Save(batch, Key(PartiesKey, hash[:]), parties, nil)
 	}
 }
 
@@ -128,8 +128,8 @@ func (s *Store) addDigests(batch *pebble.Batch, after *State) ([]common.Address,
 	}
 	for contract, total := range sums {
 		digest := total.Digest(contract)
-		after.Changes[string(wire.Key(wire.DigestKey, contract[:]))] = digest[:]
-		batch.Set(wire.Key(wire.SumKey, contract[:]), total.encode(), nil)
+		after.Changes[string(Key(DigestKey, contract[:]))] = digest[:]
+		batch.Set(Key(SumKey, contract[:]), total.encode(), nil)
 	}
 	return slices.Collect(maps.Keys(sums)), nil
 }
@@ -167,7 +167,7 @@ func (s *Store) undoAtOnce(from, to Head, isNewChain bool, touched map[common.Ad
 	block := to.Number
 	batch := s.Db.NewBatch()
 	defer batch.Close()
-	err := Each(s.Db, wire.Key(wire.BlockKey), wire.Key(wire.BlockKey, wire.Number(block+1)), func(at, value []byte) (bool, error) {
+	err := Each(s.Db, Key(BlockKey), Key(BlockKey, wire.Number(block+1)), func(at, value []byte) (bool, error) {
 		var undone StoredBlock
 		if err := rlp.DecodeBytes(value, &undone); err != nil {
 			return false, err
@@ -180,7 +180,7 @@ func (s *Store) undoAtOnce(from, to Head, isNewChain bool, touched map[common.Ad
 			batch.Delete(Versioned(changed, binary.BigEndian.Uint64(at[1:])), nil)
 		}
 		for _, receipt := range undone.Receipts {
-			batch.Delete(wire.Key(wire.MarkerKey, receipt.Transaction[:]), nil)
+			batch.Delete(Key(MarkerKey, receipt.Transaction[:]), nil)
 		}
 		deleteWaiting(batch, undone.Waiting)
 		return true, batch.Delete(at, nil)
@@ -190,14 +190,14 @@ func (s *Store) undoAtOnce(from, to Head, isNewChain bool, touched map[common.Ad
 		if failure != nil {
 			return from, failure
 		}
-		err = errors.Join(err, batch.Set(wire.Key(wire.SumKey, contract[:]), total.encode(), nil))
+		err = errors.Join(err, batch.Set(Key(SumKey, contract[:]), total.encode(), nil))
 	}
 	to.Scanned = from.Scanned
 	if isNewChain {
 		to.Scanned = block
-		err = errors.Join(err, batch.DeleteRange(wire.Key(wire.RelevantKey, wire.Number(block+1)), UpperBound(wire.Key(wire.RelevantKey)), nil))
+		err = errors.Join(err, batch.DeleteRange(Key(RelevantKey, wire.Number(block+1)), UpperBound(Key(RelevantKey)), nil))
 	}
-	if err = errors.Join(err, Save(batch, wire.Key(wire.HeadKey), to, nil), s.lowerIndexed(batch, block)); err == nil {
+	if err = errors.Join(err, Save(batch, Key(HeadKey), to, nil), s.lowerIndexed(batch, block)); err == nil {
 		err = batch.Commit(pebble.Sync)
 	}
 	if err != nil {
@@ -209,15 +209,15 @@ func (s *Store) undoAtOnce(from, to Head, isNewChain bool, touched map[common.Ad
 // missing returns the key for a payload that the transaction manager did not have. The shortest name of a payload, that in an
 // announcement, identifies it.
 func missing(payload []byte, block uint64) []byte {
-	return wire.Key(wire.MissingKey, common.RightPadBytes(payload, 32)[:32], wire.Number(block))
+	return Key(MissingKey, common.RightPadBytes(payload, 32)[:32], wire.Number(block))
 }
 
 // Arrived marks the blocks that lacked a payload as relevant, and returns them.
 func (s *Store) Arrived(batch *pebble.Batch, payload []byte) (blocks []uint64, err error) {
-	err = Each(s.Db, wire.Key(wire.MissingKey, payload[:wire.TaggedBytes-wire.AnnouncedBytes]), nil, func(at, _ []byte) (bool, error) {
+	err = Each(s.Db, Key(MissingKey, payload[:wire.TaggedBytes-wire.AnnouncedBytes]), nil, func(at, _ []byte) (bool, error) {
 		block := at[len(at)-8:]
 		blocks = append(blocks, binary.BigEndian.Uint64(block))
-		return true, batch.Set(wire.Key(wire.RelevantKey, block), nil, nil)
+		return true, batch.Set(Key(RelevantKey, block), nil, nil)
 	})
 	return blocks, err
 }
@@ -228,7 +228,7 @@ func (s *Store) Next(after Head) (uint64, error) {
 	if after.Number >= after.Scanned {
 		return next, nil
 	}
-	return next, Each(s.Db, wire.Key(wire.RelevantKey), wire.Key(wire.RelevantKey, wire.Number(after.Number+1)), func(at, _ []byte) (bool, error) {
+	return next, Each(s.Db, Key(RelevantKey), Key(RelevantKey, wire.Number(after.Number+1)), func(at, _ []byte) (bool, error) {
 		next = min(next, binary.BigEndian.Uint64(at[1:]))
 		return false, nil
 	})
@@ -236,7 +236,7 @@ func (s *Store) Next(after Head) (uint64, error) {
 
 // Records visits the blocks with private transactions, the latest first, until visit returns false.
 func (s *Store) Records(from uint64, visit func(block uint64, found *StoredBlock) (bool, error)) error {
-	return EachBackward(s.Db, wire.Key(wire.BlockKey), wire.Key(wire.BlockKey, wire.Number(from+1)), func(at, value []byte) (bool, error) {
+	return EachBackward(s.Db, Key(BlockKey), Key(BlockKey, wire.Number(from+1)), func(at, value []byte) (bool, error) {
 		var found StoredBlock
 		if err := rlp.DecodeBytes(value, &found); err != nil {
 			return false, err
@@ -247,12 +247,12 @@ func (s *Store) Records(from uint64, visit func(block uint64, found *StoredBlock
 
 // lowerIndexed makes the marks of the indexes end at a block, unless they end before it.
 func (s *Store) lowerIndexed(batch *pebble.Batch, block uint64) error {
-	for _, kind := range []byte{wire.IndexedKey, wire.UntaggedUntilKey, wire.CheckedKey} {
+	for _, kind := range []byte{IndexedKey, UntaggedUntilKey, CheckedKey} {
 		var last uint64
-		if _, err := s.Load(wire.Key(kind), &last); err != nil {
+		if _, err := s.Load(Key(kind), &last); err != nil {
 			return err
 		}
-		Save(batch, wire.Key(kind), min(last, block), nil)
+		Save(batch, Key(kind), min(last, block), nil)
 	}
 	return nil
 }

@@ -7,8 +7,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
-
-	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // Sum is an LtHash: the sum of long hashes of a contract's account and slots. A change costs what it touches, whatever the
@@ -72,7 +70,7 @@ func ContractOf(key []byte) (common.Address, []byte) {
 
 // loadSum returns the latest sum of a contract.
 func loadSum(from pebble.Reader, contract common.Address) (*Sum, error) {
-	raw, err := Read(from, wire.Key(wire.SumKey, contract[:]))
+	raw, err := Read(from, Key(SumKey, contract[:]))
 	if err != nil || raw == nil {
 		return new(Sum), err
 	}
@@ -83,7 +81,7 @@ func loadSum(from pebble.Reader, contract common.Address) (*Sum, error) {
 func SumAt(from pebble.Reader, contract common.Address, block uint64) (*Sum, error) {
 	total := new(Sum)
 	for _, kind := range ContractKinds {
-		err := EachAt(from, wire.Key(kind, contract[:]), block, func(which, value []byte) error {
+		err := EachAt(from, Key(kind, contract[:]), block, func(which, value []byte) error {
 			_, part := ContractOf(which)
 			total.Replace(part, nil, value)
 			return nil

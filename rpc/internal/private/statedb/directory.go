@@ -24,7 +24,7 @@ func (s *Store) Directory() (Directory, error) {
 		Undone: map[common.Address][]string{},
 	}
 	latest := NewState(s.Db, ^uint64(0))
-	err := EachAt(s.Db, wire.Key(wire.AccountKey), latest.Block, func(key, _ []byte) error {
+	err := EachAt(s.Db, Key(AccountKey), latest.Block, func(key, _ []byte) error {
 		address, _ := ContractOf(key)
 		return d.Update(latest, address)
 	})
@@ -60,7 +60,7 @@ func (d *Directory) Update(state *State, address common.Address) error {
 		d.Extensions[address], err = state.Proposal(found)
 		return err
 	}
-	left, err := state.Has(wire.Key(wire.LeftKey, address[:]))
+	left, err := state.Has(Key(LeftKey, address[:]))
 	if left {
 		d.Left[address] = true
 	} else {

@@ -29,7 +29,7 @@ type Lineage struct {
 
 // Group returns the group of the parties with this hash.
 func (s *State) Group(parties common.Hash) (Lineage, error) {
-	origin, err := s.Read(wire.Key(wire.OriginKey, parties[:]))
+	origin, err := s.Read(Key(OriginKey, parties[:]))
 	if len(origin) == 0 {
 		return Lineage{parties, parties}, err
 	}
@@ -37,7 +37,7 @@ func (s *State) Group(parties common.Hash) (Lineage, error) {
 }
 
 func (s *State) setGroup(g Lineage) {
-	s.Changes[string(wire.Key(wire.OriginKey, g.Parties[:]))] = g.Origin[:]
+	s.Changes[string(Key(OriginKey, g.Parties[:]))] = g.Origin[:]
 }
 
 func (g Lineage) seed(network *big.Int) []byte {
@@ -59,9 +59,9 @@ func (g Lineage) FirstNonce(network *big.Int) uint64 {
 // write the nonces of parties that have not approved it, whatever origin it claims.
 func (g Lineage) noncePrefix() []byte {
 	if g.Origin == g.Parties {
-		return wire.Key(wire.NonceKey, g.Parties[:])
+		return Key(NonceKey, g.Parties[:])
 	}
-	return wire.Key(wire.NonceKey, crypto.Keccak256(g.Parties[:], g.Origin[:]))
+	return Key(NonceKey, crypto.Keccak256(g.Parties[:], g.Origin[:]))
 }
 
 func (g Lineage) NonceKey(account common.Address) []byte {
@@ -161,7 +161,7 @@ func (s *State) moveGroup(p *wire.Proposal, address common.Address, own []string
 
 // EachGroup visits the groups of all sets of parties that the store knows, and that have one of these keys.
 func (s *State) EachGroup(own []string, visit func(g Lineage, parties []string) error) error {
-	return Each(s.From, wire.Key(wire.PartiesKey), nil, func(key, value []byte) (bool, error) {
+	return Each(s.From, Key(PartiesKey), nil, func(key, value []byte) (bool, error) {
 		var parties []string
 		if err := rlp.DecodeBytes(value, &parties); err != nil || !wire.Overlaps(own, parties) {
 			return true, err

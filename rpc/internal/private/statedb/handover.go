@@ -2,8 +2,6 @@ package statedb
 
 import (
 	"bytes"
-	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -27,8 +25,7 @@ const BehindRetry = 250 * time.Millisecond
 
 var ErrBehind = errors.New("this node is catching up")
 
-// Handover is the transfer of contracts to their new parties. Each witness states the digest of the state, and one of them
-// also sends the state. These payloads are not on the chain: their recipients find them by sender and label.
+// Handover is the transfer of contracts to their new parties. The witnesses are the parties that vouch for the state.
 type Handover struct {
 	*wire.Proposal
 	Address   common.Address // of the proposal
@@ -40,13 +37,6 @@ type Handover struct {
 	// A node looks at all its handovers after each approval, and a digest of thousands of contracts takes long to read.
 	OwnDigest common.Hash
 	DigestFor *wire.Proposal // ownDigest is valid for this value, which the directory replaces if the approval is undone
-}
-
-// Statement is what a witness says about the state.
-type Statement struct {
-	Block  uint64
-	Digest common.Hash // zero if the change is void
-	Parts  uint64      // number of payloads with the state that this witness has sent
 }
 
 // StatePart is a part of a contract's state. A contract's first part has its account. A payload has one part for an
@@ -66,35 +56,12 @@ type slotValue struct {
 	Value []byte // as stored
 }
 
-// Label names a payload of the handover: 0 is the statement, and the parts of the state follow.
-func (h *Handover) Label(number uint64) (label common.Hash) {
-	copy(label[:], h.Address[:])
-	binary.BigEndian.PutUint64(label[common.HashLength-8:], number)
-	return label
-}
-
 // Witnesses returns the parties that remain, or else all parties that have the state and vote.
 func (h *Handover) Witnesses() []string {
 	if remaining := wire.Without(h.Before, h.Leaving()...); len(remaining) > 0 {
 		return remaining
 	}
 	return h.Proposers()
-}
-
-// Provider returns the witness that sends the state: the proposer if possible.
-func (h *Handover) Provider(identity *tm.Identity) string {
-	witnesses := h.Witnesses()
-	for _, party := range slices.Concat([]string{h.Proposer}, witnesses) {
-		if slices.Contains(witnesses, party) && h.CanSend(identity, party) {
-			return party
-		}
-	}
-	return ""
-}
-
-// CanSend reports whether the other parties take payloads of the handover from a key.
-func (h *Handover) CanSend(identity *tm.Identity, party string) bool {
-	return identity.IsMember(party) || h.Renews(identity, party)
 }
 
 // combine returns the digest of all contracts, and of the nonces if the group moves.
@@ -107,38 +74,6 @@ func (h *Handover) combine(digests []common.Hash, nonces []AccountNonce) common.
 	}
 	text, _ := rlp.EncodeToBytes(digests)
 	return crypto.Keccak256Hash(text)
-}
-
-// Statements returns the witnesses' statements that have arrived, and the names of all.
-func (h *Handover) Statements(ctx context.Context, m *tm.Client) (map[string]Statement, [][]byte, error) {
-	witnesses := h.Witnesses()
-	names := make([][]byte, len(witnesses))
-	for i, witness := range witnesses {
-		names[i] = tm.NameOf(witness, h.Label(0))
-	}
-	payloads, err := m.Payloads(ctx, names)
-	statements := map[string]Statement{}
-	for i, payload := range payloads {
-		var stated Statement
-		if payload != nil && rlp.DecodeBytes(payload.Payload, &stated) == nil && stated.Block == h.Block {
-			statements[witnesses[i]] = stated
-		}
-	}
-	return statements, names, err
-}
-
-// Agreed returns the digest if all statements have the same one. Only witnesses that have left the network may be silent.
-func (h *Handover) Agreed(statements map[string]Statement, identity *tm.Identity) (digest common.Hash, ok bool) {
-	for _, witness := range h.Witnesses() {
-		stated, has := statements[witness]
-		if !has && identity.IsMember(witness) || has && ok && stated.Digest != digest {
-			return common.Hash{}, false
-		}
-		if has {
-			digest, ok = stated.Digest, true
-		}
-	}
-	return digest, ok
 }
 
 // Digest returns the digest that this node states. It is not known if the node lacks a contract.
@@ -155,7 +90,7 @@ func (h *Handover) Digest(state *State) (digest common.Hash, known bool, err err
 		if err != nil || contract == nil || contract.Parties != after {
 			return digest, false, err
 		}
-		value, err := state.Read(wire.Key(wire.DigestKey, address[:]))
+		value, err := state.Read(Key(DigestKey, address[:]))
 		if err != nil {
 			return digest, false, err
 		}
@@ -218,7 +153,7 @@ func (h *Handover) EachPayload(state *State, send func(content any) error) error
 			}
 			_, which := ContractOf(key)
 			part, err := reserve(address, len(which)+len(value))
-			if key[0] == wire.ChildKey {
+			if key[0] == ChildKey {
 				part.Children = append(part.Children, wire.ChildID(which))
 			} else {
 				part.Slots = append(part.Slots, slotValue{common.BytesToHash(which), bytes.Clone(value)})
@@ -226,8 +161,8 @@ func (h *Handover) EachPayload(state *State, send func(content any) error) error
 			return err
 		}
 		err = errors.Join(
-			EachAt(state.From, wire.Key(wire.SlotKey, address[:]), state.Block, visit),
-			EachAt(state.From, wire.Key(wire.ChildKey, address[:]), state.Block, visit),
+			EachAt(state.From, Key(SlotKey, address[:]), state.Block, visit),
+			EachAt(state.From, Key(ChildKey, address[:]), state.Block, visit),
 		)
 		if err != nil {
 			return err

@@ -21,7 +21,7 @@ type Incident struct {
 
 func (s *Store) Incidents() ([]Incident, error) {
 	all := []Incident{}
-	err := Each(s.Db, wire.Key(wire.IncidentKey), nil, func(_, value []byte) (bool, error) {
+	err := Each(s.Db, Key(IncidentKey), nil, func(_, value []byte) (bool, error) {
 		all = append(all, Incident{})
 		return true, rlp.DecodeBytes(value, &all[len(all)-1])
 	})

@@ -42,7 +42,7 @@ func OpenJournal(path string, secret []byte, state *Store) (*Journal, error) {
 		return nil, err
 	}
 	j := &Journal{Store: opened}
-	isTagsOnly, err := j.Load(wire.Key(TagsOnlyKey), new(bool))
+	isTagsOnly, err := j.Load(Key(TagsOnlyKey), new(bool))
 	j.IsTagsOnly.Store(isTagsOnly)
 	if err = errors.Join(err, j.takePromises(state)); err != nil {
 		return nil, errors.Join(j.Blame(err), j.Close())
@@ -52,7 +52,7 @@ func OpenJournal(path string, secret []byte, state *Store) (*Journal, error) {
 
 // takePromises moves the promises of version 4 out of the private state.
 func (j *Journal) takePromises(state *Store) error {
-	return Each(state.Db, wire.Key(wire.PromiseKey), nil, func(at, value []byte) (bool, error) {
+	return Each(state.Db, Key(PromiseKey), nil, func(at, value []byte) (bool, error) {
 		if err := j.Db.Set(at, value, pebble.Sync); err != nil {
 			return false, err
 		}
@@ -71,17 +71,17 @@ func (j *Journal) Blame(err error) error {
 // Bind ties the journal to a chain, and returns the last block that the node has served. Nothing of another chain counts.
 func (j *Journal) Bind(genesis common.Hash) (last Head, err error) {
 	var found storeHeader
-	if _, err = j.Load(wire.Key(wire.FormatKey), &found); err == nil && found.Version > journalFormat {
+	if _, err = j.Load(Key(FormatKey), &found); err == nil && found.Version > journalFormat {
 		err = fmt.Errorf("it has format %d, and this release reads %d", found.Version, journalFormat)
 	} else if err == nil && found.Version != 0 && found.Genesis != genesis {
 		j.IsTagsOnly.Store(false)
 		err = j.Db.DeleteRange([]byte{0}, []byte{0xff}, pebble.Sync)
 	}
 	if err == nil && found.Genesis != genesis {
-		err = Save(j.Db, wire.Key(wire.FormatKey), storeHeader{journalFormat, genesis}, pebble.Sync)
+		err = Save(j.Db, Key(FormatKey), storeHeader{journalFormat, genesis}, pebble.Sync)
 	}
 	if err == nil {
-		_, err = j.Load(wire.Key(LastServedKey), &last)
+		_, err = j.Load(Key(LastServedKey), &last)
 	}
 	return last, j.Blame(err)
 }
@@ -127,7 +127,7 @@ func (s ServedGroup) With(other ServedGroup) ServedGroup {
 
 // Reopen forgets some results from a block on.
 func (j *Journal) Reopen(batch *pebble.Batch, from uint64, isForgotten func(ServedGroup) bool) error {
-	return Each(j.Db, wire.Key(ServedBlockKey), wire.Key(ServedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
+	return Each(j.Db, Key(ServedBlockKey), Key(ServedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
 		var entry ServedBlock
 		err := rlp.DecodeBytes(value, &entry)
 		for i, each := range entry.Groups {
@@ -143,7 +143,7 @@ func (j *Journal) Reopen(batch *pebble.Batch, from uint64, isForgotten func(Serv
 // HasServed reports whether the journal has the result of a group's step.
 func (j *Journal) HasServed(group common.Hash, at wire.Position) (bool, error) {
 	var entry ServedBlock
-	_, err := j.Load(wire.Key(ServedBlockKey, wire.Number(at.Block())), &entry)
+	_, err := j.Load(Key(ServedBlockKey, wire.Number(at.Block())), &entry)
 	isStep := func(r ServedReceipt) bool { return wire.PositionOf(at.Block(), int(r.Index)) == at }
 	return slices.ContainsFunc(entry.Groups, func(each ServedGroup) bool {
 		return each.Group == group && (!each.IsOpen || slices.ContainsFunc(each.Receipts, isStep))
@@ -155,15 +155,15 @@ func (j *Journal) TakesUntagged(marker common.Hash) (bool, error) {
 	if !j.IsTagsOnly.Load() {
 		return true, nil
 	}
-	found, err := Read(j.Db, wire.Key(HasRunKey, marker[:]))
+	found, err := Read(j.Db, Key(HasRunKey, marker[:]))
 	return found != nil, j.Blame(err)
 }
 
 // HasNoMarkers reports whether the chain has had no private transaction yet, as in a new network.
 func (s *Store) HasNoMarkers() (hasNone bool, err error) {
 	hasNone = true
-	for _, kind := range []byte{wire.MissingKey, wire.BlockKey} {
-		err = errors.Join(err, Each(s.Db, wire.Key(kind), nil, func(_, _ []byte) (bool, error) {
+	for _, kind := range []byte{MissingKey, BlockKey} {
+		err = errors.Join(err, Each(s.Db, Key(kind), nil, func(_, _ []byte) (bool, error) {
 			hasNone = false
 			return false, nil
 		}))

@@ -28,20 +28,20 @@ func indexLogs(batch *pebble.Batch, block uint64, receipts []*wire.Receipt) {
 		}
 	}
 	for term := range terms {
-		batch.Set(wire.Key(wire.LogKey, term[:], wire.Number(block)), nil, nil)
+		batch.Set(Key(LogKey, term[:], wire.Number(block)), nil, nil)
 	}
-	Save(batch, wire.Key(wire.IndexedKey), block, nil)
+	Save(batch, Key(IndexedKey), block, nil)
 }
 
 // CompleteLogIndex adds the blocks that a release without the index has run.
 func (s *Store) CompleteLogIndex() error {
 	var last uint64
-	if _, err := s.Load(wire.Key(wire.IndexedKey), &last); err != nil {
+	if _, err := s.Load(Key(IndexedKey), &last); err != nil {
 		return err
 	}
 	batch := s.Db.NewBatch()
 	defer batch.Close()
-	err := Each(s.Db, wire.Key(wire.BlockKey), wire.Key(wire.BlockKey, wire.Number(last+1)), func(at, value []byte) (bool, error) {
+	err := Each(s.Db, Key(BlockKey), Key(BlockKey, wire.Number(last+1)), func(at, value []byte) (bool, error) {
 		var found StoredBlock
 		if err := rlp.DecodeBytes(value, &found); err != nil {
 			return false, err

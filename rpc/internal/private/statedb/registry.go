@@ -21,11 +21,11 @@ type Registry struct {
 	last    wire.Position // of the latest decision
 	groups  map[common.Hash]*openedGroup
 	keys    []*wire.TagKey
-	changes map[common.Hash]*DecidedChange // by proposal.id
+	changes map[common.Hash]*DecidedChange // by Proposal.ID
 	steps   map[uint64][]*wire.Decided     // by the block at whose end they take effect
 	retired []string                       // own keys
 	notices []*wire.Decided                // see notice.go
-	answers map[common.Hash]*wire.Decided  // this node's latest answer to a notice, by proposal.id
+	answers map[common.Hash]*wire.Decided  // this node's latest answer to a notice, by Proposal.ID
 }
 
 // openedGroup is a group that has, or had, a secret.
@@ -51,7 +51,7 @@ func (r *Registry) Load(db pebble.Reader) error {
 	defer r.mu.Unlock()
 	r.last, r.keys, r.retired, r.notices, r.answers = 0, nil, nil, nil, map[common.Hash]*wire.Decided{}
 	r.groups, r.changes, r.steps = map[common.Hash]*openedGroup{}, map[common.Hash]*DecidedChange{}, map[uint64][]*wire.Decided{}
-	return Each(db, wire.Key(wire.DecisionKey), nil, func(_, value []byte) (bool, error) {
+	return Each(db, Key(DecisionKey), nil, func(_, value []byte) (bool, error) {
 		d := new(wire.Decided)
 		err := rlp.DecodeBytes(value, d)
 		if d = r.trusted(d); err == nil && r.admits(d) { // version 4 has stored more

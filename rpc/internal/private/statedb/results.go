@@ -32,7 +32,7 @@ func firstTaggedLog(transaction uint) uint { return 2*FirstLog + transaction<<16
 
 func (s *State) StorageRoot(a common.Address) (common.Hash, error) {
 	leaves := map[common.Hash][]byte{}
-	err := EachAt(s.From, wire.Key(wire.SlotKey, a[:]), s.Block, func(key, value []byte) (err error) {
+	err := EachAt(s.From, Key(SlotKey, a[:]), s.Block, func(key, value []byte) (err error) {
 		if _, slot := ContractOf(key); len(value) > 0 {
 			leaves[crypto.Keccak256Hash(slot)], err = rlp.EncodeToBytes(value)
 		}
@@ -47,7 +47,7 @@ func (s *State) StorageRoot(a common.Address) (common.Hash, error) {
 
 // FirstBlockOf returns the block in which this node got a contract.
 func (s *Store) FirstBlockOf(a common.Address) (first uint64, err error) {
-	err = Each(s.Db, wire.Key(wire.AccountKey, a[:]), nil, func(versioned, _ []byte) (bool, error) {
+	err = Each(s.Db, Key(AccountKey, a[:]), nil, func(versioned, _ []byte) (bool, error) {
 		_, first = versionOf(versioned) // the oldest comes last
 		return true, nil
 	})

@@ -40,5 +40,5 @@ func (s *State) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) {
 }
 
 func (s *State) SetAlias(alias, hash common.Hash) {
-	s.Changes[string(wire.Key(wire.AliasKey, alias[:]))] = hash[:]
+	s.Changes[string(Key(AliasKey, alias[:]))] = hash[:]
 }

@@ -17,7 +17,7 @@ import (
 // nothing that turns up about earlier blocks can change what follows.
 type Snapshot struct {
 	Contracts []common.Address // sorted
-	State     common.Hash      // see handover.combine
+	State     common.Hash      // see Handover.combine
 	// A checkpoint also fixes the group's chain id and nonces, and the markers without tags that count.
 	Origin  common.Hash
 	Nonces  []AccountNonce

@@ -42,7 +42,7 @@ func (s *State) StagedAccount(address common.Address) (*Account, error) {
 // hasAny reports whether the state has one of the contracts.
 func (s *State) hasAny(contracts []common.Address) (bool, error) {
 	for _, contract := range contracts {
-		if has, err := s.Has(wire.Key(wire.AccountKey, contract[:])); has || err != nil {
+		if has, err := s.Has(Key(AccountKey, contract[:])); has || err != nil {
 			return has, err
 		}
 	}

@@ -36,7 +36,7 @@ func (s *State) Read(key []byte) ([]byte, error) {
 
 // Account returns nil if there is no private contract at that address.
 func (s *State) Account(a common.Address) (*Account, error) {
-	value, err := s.Read(wire.Key(wire.AccountKey, a[:]))
+	value, err := s.Read(Key(AccountKey, a[:]))
 	if err != nil || len(value) == 0 {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (s *State) Account(a common.Address) (*Account, error) {
 }
 
 func (s *State) Slot(a common.Address, slot common.Hash) (common.Hash, error) {
-	value, err := s.Read(wire.Key(wire.SlotKey, a[:], slot[:]))
+	value, err := s.Read(Key(SlotKey, a[:], slot[:]))
 	return common.BytesToHash(value), err
 }
 
@@ -53,7 +53,7 @@ func (s *State) Code(hash common.Hash) ([]byte, error) {
 	if code, isNew := s.Codes[hash]; isNew {
 		return code, nil
 	}
-	code, err := Read(s.From, wire.Key(wire.CodeKey, hash[:]))
+	code, err := Read(s.From, Key(CodeKey, hash[:]))
 	if err == nil && code == nil {
 		err = fmt.Errorf("the private state lacks the code %v", hash)
 	}
@@ -65,7 +65,7 @@ func (s *State) Parties(hash common.Hash) ([]string, error) {
 	if parties, ok := s.groups[hash]; ok {
 		return parties, nil
 	}
-	value, err := Read(s.From, wire.Key(wire.PartiesKey, hash[:]))
+	value, err := Read(s.From, Key(PartiesKey, hash[:]))
 	if err != nil {
 		return nil, err
 	}
@@ -100,12 +100,12 @@ func (s *State) SetFlag(key []byte, set bool) {
 
 // Witnesses returns the parties whose word this node has taken for a contract, if it has.
 func (s *State) Witnesses(a common.Address) ([]string, error) {
-	value, err := s.Read(wire.Key(wire.OnTrustKey, a[:]))
+	value, err := s.Read(Key(OnTrustKey, a[:]))
 	return strings.Fields(string(value)), err
 }
 
 func (s *State) SetWitnesses(a common.Address, witnesses []string) {
-	s.Changes[string(wire.Key(wire.OnTrustKey, a[:]))] = []byte(strings.Join(witnesses, " "))
+	s.Changes[string(Key(OnTrustKey, a[:]))] = []byte(strings.Join(witnesses, " "))
 }
 
 // IsInvented reports whether a contract has to give way to one that some parties create at its address. That creation shows that
@@ -133,9 +133,9 @@ func (a *Account) SetMandatory(parties []string) {
 
 func (s *State) SetAccount(a common.Address, to Account) {
 	value, _ := rlp.EncodeToBytes(to)
-	s.Changes[string(wire.Key(wire.AccountKey, a[:]))] = value
+	s.Changes[string(Key(AccountKey, a[:]))] = value
 }
 
 func (s *State) SetSlot(a common.Address, slot, to common.Hash) {
-	s.Changes[string(wire.Key(wire.SlotKey, a[:], slot[:]))] = common.TrimLeftZeroes(to[:])
+	s.Changes[string(Key(SlotKey, a[:], slot[:]))] = common.TrimLeftZeroes(to[:])
 }

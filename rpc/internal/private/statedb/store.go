@@ -33,7 +33,7 @@ type storeHeader struct {
 }
 
 // ContractKinds are the kinds of keys that make up a contract's state, and so its digest.
-var ContractKinds = []byte{wire.AccountKey, wire.SlotKey, wire.ChildKey}
+var ContractKinds = []byte{AccountKey, SlotKey, ChildKey}
 
 func IsContractKey(key []byte) bool { return slices.Contains(ContractKinds, key[0]) }
 
@@ -142,11 +142,11 @@ func (q quiet) Fatalf(format string, values ...any) {
 // Bind ties a new store to a chain, and checks the chain and format of an existing store.
 func (s *Store) Bind(genesis common.Hash) error {
 	var found storeHeader
-	switch known, err := s.Load(wire.Key(wire.FormatKey), &found); {
+	switch known, err := s.Load(Key(FormatKey), &found); {
 	case err != nil:
 		return err
 	case !known:
-		return Save(s.Db, wire.Key(wire.FormatKey), storeHeader{storeFormat, genesis}, pebble.Sync)
+		return Save(s.Db, Key(FormatKey), storeHeader{storeFormat, genesis}, pebble.Sync)
 	case found.Version > formatWithDecisions:
 		return fmt.Errorf("the private state has format %d, and this release reads %d", found.Version, formatWithDecisions)
 	case found.Genesis != genesis:
@@ -160,7 +160,7 @@ func (s *Store) Close() error { return s.Db.Close() }
 // Cursor returns the cursor of the arrivals, or nil in a new store.
 func (s *Store) Cursor() (*uint64, error) {
 	var cursor uint64
-	if known, err := s.Load(wire.Key(wire.ArrivalKey), &cursor); err != nil || !known {
+	if known, err := s.Load(Key(ArrivalKey), &cursor); err != nil || !known {
 		return nil, err
 	}
 	return &cursor, nil
@@ -304,14 +304,14 @@ func EachAt(in pebble.Reader, prefix []byte, block uint64, visit func(key, value
 // SaveDecision stores a decision. Earlier releases would ignore it and serve wrong results, so the store gets a newer format.
 func (s *Store) SaveDecision(d *wire.Decided) error {
 	var format storeHeader
-	if _, err := s.Load(wire.Key(wire.FormatKey), &format); err != nil {
+	if _, err := s.Load(Key(FormatKey), &format); err != nil {
 		return err
 	}
 	format.Version = formatWithDecisions
 	batch := s.Db.NewBatch()
 	defer batch.Close()
 	if d.Content().Opens() {
-		Save(batch, wire.Key(wire.PartiesKey, wire.PartiesHash(d.Motion.Parties).Bytes()), d.Motion.Parties, nil)
+		Save(batch, Key(PartiesKey, wire.PartiesHash(d.Motion.Parties).Bytes()), d.Motion.Parties, nil)
 	}
-	return errors.Join(Save(batch, wire.Key(wire.FormatKey), format, nil), Save(batch, wire.Key(wire.DecisionKey, d.At.Bytes()), d, nil), batch.Commit(pebble.Sync))
+	return errors.Join(Save(batch, Key(FormatKey), format, nil), Save(batch, Key(DecisionKey, d.At.Bytes()), d, nil), batch.Commit(pebble.Sync))
 }

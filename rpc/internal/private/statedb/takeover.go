@@ -1,7 +1,6 @@
 package statedb
 
 import (
-	"context"
 	"maps"
 	"slices"
 
@@ -9,7 +8,6 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 
-	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -20,51 +18,6 @@ type Takeover struct {
 	Identity       *tm.Identity
 	awaited        [][]byte       // names of the payloads that were asked for; their senders may still send or replace them
 	receivedNonces []AccountNonce // with the state that was received last
-}
-
-// Run adds the contracts to the state if the witnesses agree on a digest and a state with that digest has arrived. Otherwise
-// it returns the names of the payloads whose arrival could change that.
-func (t *Takeover) Run(ctx context.Context, state *State) (awaited [][]byte, err error) {
-	statements, names, err := t.Statements(ctx, t.Manager)
-	if err != nil {
-		return nil, err
-	}
-	t.awaited = names
-	digest, ok := t.Agreed(statements, t.Identity)
-	switch {
-	case !ok:
-		return t.awaited, nil
-	case digest == common.Hash{}:
-		state.SetSlot(t.Address, effectSlot, Void)
-		return t.awaited, nil
-	case t.IsImport() && digest != t.combine(t.Imports, nil):
-		return t.awaited, nil
-	}
-	for _, witness := range t.Witnesses() {
-		received, err := t.receive(ctx, witness, statements[witness].Parts)
-		if err != nil {
-			return nil, err
-		}
-		if received != nil && t.DigestOf(received) == digest {
-			return nil, t.Adopt(state, received)
-		}
-	}
-	return t.awaited, nil
-}
-
-// receive reads the state that a witness has sent. It returns nil if a payload is missing or malformed.
-func (t *Takeover) receive(ctx context.Context, witness string, payloads uint64) (*State, error) {
-	received := NewState(nil, t.Block)
-	t.receivedNonces = nil
-	for number := range payloads {
-		name := tm.NameOf(witness, t.Label(number+1))
-		t.awaited = append(t.awaited, name)
-		found, err := t.Manager.Payloads(ctx, [][]byte{name})
-		if err != nil || found[0] == nil || !t.addPayload(received, found[0].Payload) {
-			return nil, err
-		}
-	}
-	return received, nil
 }
 
 // addPayload adds the parts in a payload to a state, and reports whether they are well formed.
@@ -94,10 +47,10 @@ func (s *State) AddPart(part *StatePart, parties common.Hash) {
 		s.SetAccount(part.Contract, Account{Nonce: part.Nonce, Code: hash, Parties: parties, Mandatory: part.Mandatory})
 	}
 	for _, slot := range part.Slots {
-		s.Changes[string(wire.Key(wire.SlotKey, part.Contract[:], slot.Slot[:]))] = slot.Value
+		s.Changes[string(Key(SlotKey, part.Contract[:], slot.Slot[:]))] = slot.Value
 	}
 	for _, id := range part.Children {
-		s.SetFlag(id.Key(part.Contract), true)
+		s.SetFlag(KeyOfChild(part.Contract, id), true)
 	}
 }
 
@@ -105,7 +58,7 @@ func (s *State) AddPart(part *StatePart, parties common.Hash) {
 func (t *Takeover) DigestOf(received *State) common.Hash {
 	sums := map[common.Address]*Sum{}
 	for _, contract := range t.Contracts {
-		if received.Changes[string(wire.Key(wire.AccountKey, contract[:]))] == nil {
+		if received.Changes[string(Key(AccountKey, contract[:]))] == nil {
 			return common.Hash{}
 		}
 		sums[contract] = new(Sum)
@@ -154,7 +107,7 @@ func (s *State) Erase(contracts ...common.Address) error {
 	}
 	for _, contract := range contracts {
 		for _, kind := range ContractKinds {
-			err := EachAt(s.From, wire.Key(kind, contract[:]), s.Block, func(key, value []byte) error {
+			err := EachAt(s.From, Key(kind, contract[:]), s.Block, func(key, value []byte) error {
 				if len(value) > 0 {
 					s.Changes[string(key)] = nil
 				}
@@ -164,8 +117,8 @@ func (s *State) Erase(contracts ...common.Address) error {
 				return err
 			}
 		}
-		s.SetFlag(wire.Key(wire.LeftKey, contract[:]), false)
-		s.SetFlag(wire.Key(wire.OnTrustKey, contract[:]), false)
+		s.SetFlag(Key(LeftKey, contract[:]), false)
+		s.SetFlag(Key(OnTrustKey, contract[:]), false)
 	}
 	return nil
 }

@@ -109,7 +109,7 @@ func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (
 		return refusal, err
 	}
 	p.Initiator, p.Proposer = t.From, t.Sender
-	if p.IsTagged { // the slots of a planted contract would count as votes; see guard.displaces
+	if p.IsTagged { // the slots of a planted contract would count as votes; see Overlay.displaces
 		if err := r.State.Erase(address); err != nil {
 			return nil, err
 		}
@@ -141,41 +141,16 @@ func (s *State) Effect(p *wire.Proposal, address common.Address) (common.Hash, e
 	if !p.IsTagged {
 		return s.Slot(address, effectSlot)
 	}
-	value, err := s.Read(wire.Key(wire.EffectKey, p.ID(address).Bytes()))
+	value, err := s.Read(Key(EffectKey, p.ID(address).Bytes()))
 	return common.BytesToHash(value), err
 }
 
 func (s *State) SetEffect(p *wire.Proposal, address common.Address, effect common.Hash) {
 	if p.IsTagged {
-		s.Changes[string(wire.Key(wire.EffectKey, p.ID(address).Bytes()))] = effect[:]
+		s.Changes[string(Key(EffectKey, p.ID(address).Bytes()))] = effect[:]
 	} else {
 		s.SetSlot(address, effectSlot, effect)
 	}
-}
-
-// lockForExtension applies version 1's rule that a contract has one open extension at a time. The new party cannot check
-// this, so it may know an extension that the other parties have refused.
-func (r *Results) lockForExtension(t *Placed, p *wire.Proposal, address common.Address) (refusal, err error) {
-	if len(p.Before) == len(t.Parties) || !slices.Contains(p.Before, t.Sender) {
-		return errors.New("a party of the contract has to ask, for a new party"), nil
-	}
-	contract, err := r.State.Account(p.Contracts[0])
-	if err != nil || contract == nil {
-		return nil, err
-	}
-	if contract.IsProposal() || contract.Parties != wire.PartiesHash(p.Before) {
-		return errors.New("these are not the contract's parties"), nil
-	}
-	if contract.Extension != (common.Address{}) {
-		return ErrUnderWay(contract.Extension), nil
-	}
-	contract.Extension = address
-	r.State.SetAccount(p.Contracts[0], *contract)
-	return nil, nil
-}
-
-func ErrUnderWay(extension common.Address) error {
-	return fmt.Errorf("another extension of the contract is under way, %v: wait until all parties have voted, or cancel it", extension)
 }
 
 // vote counts a party's vote, or cancels the proposal.

@@ -67,7 +67,7 @@ func (w Waiting) MayReplace(parties []string) bool {
 
 // EachWaiting visits the steps of a group that wait, in order, until visit returns false.
 func (s *Store) EachWaiting(group common.Hash, visit func(Waiting) bool) error {
-	return Each(s.Db, wire.Key(wire.WaitingKey, group[:]), nil, func(_, value []byte) (bool, error) {
+	return Each(s.Db, Key(WaitingKey, group[:]), nil, func(_, value []byte) (bool, error) {
 		var w Waiting
 		err := rlp.DecodeBytes(value, &w)
 		return err == nil && visit(w), err
@@ -77,7 +77,7 @@ func (s *Store) EachWaiting(group common.Hash, visit func(Waiting) bool) error {
 func saveWaiting(batch *pebble.Batch, steps []Waiting) {
 	for _, w := range steps {
 		for _, group := range w.lists() {
-			Save(batch, wire.Key(wire.WaitingKey, group[:], w.At.Bytes()), w, nil)
+			Save(batch, Key(WaitingKey, group[:], w.At.Bytes()), w, nil)
 		}
 	}
 }
@@ -85,7 +85,7 @@ func saveWaiting(batch *pebble.Batch, steps []Waiting) {
 func deleteWaiting(batch *pebble.Batch, steps []Waiting) {
 	for _, w := range steps {
 		for _, group := range w.lists() {
-			batch.Delete(wire.Key(wire.WaitingKey, group[:], w.At.Bytes()), nil)
+			batch.Delete(Key(WaitingKey, group[:], w.At.Bytes()), nil)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
-	"github.com/ethereum/go-ethereum/core/types"
 
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -54,12 +53,6 @@ type options struct {
 	Mandatory []string `json:"mandatory,omitempty"`
 }
 
-// terms accompany a stored payload, which is bare data. Version 1 has none.
-type terms struct {
-	Version int `json:"version"`
-	options
-}
-
 func (t *Transaction) Options() options { return options{t.Message, t.Mandatory} }
 
 func (t *Transaction) SetOptions(o options) {
@@ -76,14 +69,6 @@ func (t *Transaction) Encode() ([]byte, error) {
 		base.To, base.Data, base.Gas = nil, nil, 0
 	}
 	return json.Marshal(PayloadV4{payloadV2{base, t.Options(), t.Signed, t.GroupChain}, hexutil.Uint64(t.Seen), t.StoredKey})
-}
-
-// EncodeTerms returns the terms of a stored payload.
-func (t *Transaction) EncodeTerms() ([]byte, error) {
-	if t.Version == Version1 {
-		return nil, nil
-	}
-	return json.Marshal(terms{t.Version, t.Options()})
 }
 
 // Decode returns the transaction in a marker's payload, or nil if the payload is malformed or has an unknown version.
@@ -107,24 +92,6 @@ func Decode(text []byte) *Transaction {
 			return nil
 		}
 	}
-	return t
-}
-
-// DecodeStored returns the transaction for a stored payload, or nil if its terms are malformed or have a later version
-// than 3. Those come with an announcement.
-func DecodeStored(tx *types.Transaction, sender common.Address, found *tm.Payload) *Transaction {
-	t := &Transaction{
-		Version: Version1, From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: found.Payload, Gas: tx.Gas(), Parties: found.Parties,
-	}
-	if len(found.Terms) == 0 {
-		return t
-	}
-	var agreed terms
-	if json.Unmarshal(found.Terms, &agreed) != nil || agreed.Version < Version2 || agreed.Version > Version3 {
-		return nil
-	}
-	t.Version = agreed.Version
-	t.SetOptions(agreed.options)
 	return t
 }
 

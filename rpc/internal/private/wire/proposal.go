@@ -48,15 +48,6 @@ type Child struct {
 	ID      ChildID
 }
 
-// extension is version 1's form of a proposal: one more party for one contract.
-type extension struct {
-	Contract  common.Address
-	Party     string
-	Recipient common.Address
-	Initiator common.Address
-	Proposer  string
-}
-
 const notCode = 0xef
 
 // Version returns the payload version that the proposal needs.
@@ -70,12 +61,6 @@ func (p *Proposal) Version() int {
 		return Version3
 	}
 	return Version2
-}
-
-// ExtensionRequest returns the data of a private transaction that proposes one more party for a contract. The recipient is
-// the account that votes for the new party.
-func ExtensionRequest(contract common.Address, party string, recipient common.Address) []byte {
-	return (&Proposal{Contracts: []common.Address{contract}, Add: []string{party}, Recipient: recipient, IsExtension: true}).Encode()
 }
 
 func (p *Proposal) Encode() []byte {
@@ -235,8 +220,6 @@ func (p *Proposal) Fits(m *Motion) bool {
 // ChildID stands for a child in its factory's state. It is a hash so that a new party of the factory does not learn the
 // addresses of earlier children. Its length differs from a slot's, which keeps the two apart in the digest.
 type ChildID [20]byte
-
-func (id ChildID) Key(factory common.Address) []byte { return Key(ChildKey, factory[:], id[:]) }
 
 func (p *Proposal) MovesGroup() bool { return p.Group != common.Hash{} }
 

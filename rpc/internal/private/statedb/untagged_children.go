@@ -21,11 +21,11 @@ func (s *State) UnrecordedChildren(factory common.Address, stays func(common.Add
 	if contract, err := s.Account(factory); err != nil || contract == nil || contract.Nonce <= 1 {
 		return nil, err
 	}
-	err = Each(s.From, wire.Key(wire.AccountKey, factory[:]), nil, func(versioned, value []byte) (bool, error) {
+	err = Each(s.From, Key(AccountKey, factory[:]), nil, func(versioned, value []byte) (bool, error) {
 		_, block := versionOf(versioned)
 		var then Account
 		var ran StoredBlock
-		_, err := Load(s.From, wire.Key(wire.BlockKey, wire.Number(block)), &ran)
+		_, err := Load(s.From, Key(BlockKey, wire.Number(block)), &ran)
 		if err := errors.Join(err, rlp.DecodeBytes(value, &then)); err != nil {
 			return false, err
 		}
@@ -36,7 +36,7 @@ func (s *State) UnrecordedChildren(factory common.Address, stays func(common.Add
 			}
 			old, oldErr := before.Account(address)
 			made, madeErr := after.Account(address)
-			recorded, recordErr := s.Has(ChildIDOf(address).Key(factory))
+			recorded, recordErr := s.Has(KeyOfChild(factory, ChildIDOf(address)))
 			if err := errors.Join(oldErr, madeErr, recordErr); err != nil {
 				return false, err
 			}
@@ -58,12 +58,12 @@ func (r *StoredBlock) accountsWithoutCreator() (accounts []common.Address) {
 		}
 	}
 	for _, changed := range r.Changed {
-		if _, id := ContractOf(changed); changed[0] == wire.ChildKey {
+		if _, id := ContractOf(changed); changed[0] == ChildKey {
 			known[wire.ChildID(id)] = true
 		}
 	}
 	for _, changed := range r.Changed {
-		if address, _ := ContractOf(changed); changed[0] == wire.AccountKey && !known[ChildIDOf(address)] {
+		if address, _ := ContractOf(changed); changed[0] == AccountKey && !known[ChildIDOf(address)] {
 			accounts = append(accounts, address)
 		}
 	}

@@ -14,8 +14,6 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// This file serves the groups that have no tags yet.
-//
 // A node cannot see from its own files that they are an old copy, but the chain shows each private transaction that it may have
 // missed: as a marker without a payload. Such a marker belongs to other parties if the member that sent it has no payload for this
 // node. Until that member has answered, the contracts that the two share may be behind. An ordinary restart finds no such marker
@@ -30,7 +28,7 @@ type unopened struct {
 
 func (u *unopened) load(db *pebble.DB) error {
 	u.db, u.senders = db, map[common.Address]bool{}
-	return statedb.Each(db, wire.Key(wire.UnopenedKey), nil, func(at, _ []byte) (bool, error) {
+	return statedb.Each(db, statedb.Key(statedb.UnopenedKey), nil, func(at, _ []byte) (bool, error) {
 		u.senders[common.Address(at[1:])] = true
 		return true, nil
 	})
@@ -42,7 +40,7 @@ func (u *unopened) add(senders []common.Address) error {
 	defer u.mu.Unlock()
 	for _, sender := range senders {
 		if !u.senders[sender] {
-			if err := u.db.Set(wire.Key(wire.UnopenedKey, sender[:]), nil, pebble.NoSync); err != nil {
+			if err := u.db.Set(statedb.Key(statedb.UnopenedKey, sender[:]), nil, pebble.NoSync); err != nil {
 				return err
 			}
 			u.senders[sender] = true
@@ -55,7 +53,7 @@ func (u *unopened) forget(isExplained func(common.Address) bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for sender := range u.senders {
-		if isExplained(sender) && u.db.Delete(wire.Key(wire.UnopenedKey, sender[:]), pebble.NoSync) == nil {
+		if isExplained(sender) && u.db.Delete(statedb.Key(statedb.UnopenedKey, sender[:]), pebble.NoSync) == nil {
 			delete(u.senders, sender)
 		}
 	}

@@ -2,6 +2,7 @@ package statedb
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
@@ -20,15 +21,15 @@ func (s *Store) SaveList(list *MarkerList) error {
 	batch := s.Db.NewBatch()
 	defer batch.Close()
 	for _, at := range list.Markers {
-		batch.Set(wire.Key(wire.ListedKey, at.Bytes()), list.Group[:], nil)
-		batch.Set(wire.Key(wire.RelevantKey, wire.Number(at.Block())), nil, nil)
+		batch.Set(Key(ListedKey, at.Bytes()), list.Group[:], nil)
+		batch.Set(Key(RelevantKey, wire.Number(at.Block())), nil, nil)
 	}
-	batch.Set(wire.Key(wire.ListedKey, list.Group[:]), list.Group[:], nil)
+	batch.Set(Key(ListedKey, list.Group[:]), list.Group[:], nil)
 	return batch.Commit(pebble.Sync)
 }
 
 func (s *Store) HasList(group common.Hash) (bool, error) {
-	value, err := Read(s.Db, wire.Key(wire.ListedKey, group[:]))
+	value, err := Read(s.Db, Key(ListedKey, group[:]))
 	return value != nil, err
 }
 
@@ -36,7 +37,7 @@ func (s *Store) HasList(group common.Hash) (bool, error) {
 // entries, so readers check each against its receipt.
 
 func IndexUntagged(batch *pebble.Batch, group common.Hash, block uint64, receipt *wire.Receipt) {
-	batch.Set(wire.Key(wire.UntaggedKey, group[:], wire.PositionOf(block, int(receipt.Index)).Bytes()), receipt.Transaction[:], nil)
+	batch.Set(Key(UntaggedKey, group[:], wire.PositionOf(block, int(receipt.Index)).Bytes()), receipt.Transaction[:], nil)
 }
 
 // IsProtected reports whether an address has a contract that payloads without tags can no longer change in the block after a state.
@@ -60,4 +61,22 @@ func (r *Registry) CheckUntagged(state *State, p *wire.Proposal) (refusal, err e
 		}
 	}
 	return nil, nil
+}
+
+// Untagged returns the private transaction of versions 1 to 3 that a public one stands for. It returns nil if the payload is
+// missing or does not belong to it, as with a copy of another account's marker. All parties decide this alike.
+func (c Candidate) Untagged() (t *wire.Transaction) {
+	switch {
+	case c.Payload == nil || c.Payload.Proven:
+		return nil
+	case c.IsMarker():
+		t = wire.Decode(c.Payload.Payload)
+	default:
+		t = wire.DecodeStored(c.Tx, c.Account, c.Payload)
+	}
+	if t == nil || t.Version >= wire.Version4 || t.From != c.Account || t.Nonce != c.Tx.Nonce() || !wire.IsSet(t.Parties) ||
+		!slices.Contains(t.Parties, c.Payload.Sender) {
+		return nil
+	}
+	return t
 }

@@ -33,7 +33,7 @@ func (l *Ledger) contractsOf(state *statedb.State, parties []string) ([]common.A
 	}
 	l.lock.RUnlock()
 	for changed := range state.Changes {
-		if changed[0] == wire.AccountKey {
+		if changed[0] == statedb.AccountKey {
 			candidates[common.Address([]byte(changed[1:]))] = true
 		}
 	}

@@ -21,10 +21,10 @@ import (
 
 // untaggedMarkers returns the first markers without tags that have run for a group after one block and up to another.
 func untaggedMarkers(from pebble.Reader, group common.Hash, after, until uint64, limit int) (found []wire.Position, err error) {
-	prefix := wire.Key(wire.UntaggedKey, group[:])
+	prefix := statedb.Key(statedb.UntaggedKey, group[:])
 	err = statedb.Each(from, prefix, slices.Concat(prefix, wire.PositionOf(after+1, 0).Bytes()), func(entry, marker []byte) (bool, error) {
 		at := wire.Position(binary.BigEndian.Uint64(entry[len(prefix):]))
-		block, err := statedb.Read(from, wire.Key(wire.MarkerKey, marker))
+		block, err := statedb.Read(from, statedb.Key(statedb.MarkerKey, marker))
 		if at.Block() <= until && bytes.Equal(block, wire.Number(at.Block())) {
 			found = append(found, at)
 		}
@@ -47,7 +47,7 @@ func (l *Ledger) FirstUntaggedUse(parties []string, after uint64) (first uint64,
 			continue
 		}
 		for until := l.Head.Number; until > after && err == nil; until-- { // each block that changed the proposal's account
-			if _, until, err = statedb.VersionAt(l.Store.Db, wire.Key(wire.DigestKey, address[:]), until); until <= after {
+			if _, until, err = statedb.VersionAt(l.Store.Db, statedb.Key(statedb.DigestKey, address[:]), until); until <= after {
 				break
 			}
 			first = min(cmp.Or(first, until), until)
@@ -59,10 +59,10 @@ func (l *Ledger) FirstUntaggedUse(parties []string, after uint64) (first uint64,
 // completeUntaggedIndex adds the blocks that a release without the index has run.
 func (x *Executor) completeUntaggedIndex(ctx context.Context) error {
 	var last uint64
-	if _, err := x.Store.Load(wire.Key(wire.UntaggedUntilKey), &last); err != nil {
+	if _, err := x.Store.Load(statedb.Key(statedb.UntaggedUntilKey), &last); err != nil {
 		return err
 	}
-	return statedb.Each(x.Store.Db, wire.Key(wire.BlockKey), wire.Key(wire.BlockKey, wire.Number(last+1)), func(at, value []byte) (bool, error) {
+	return statedb.Each(x.Store.Db, statedb.Key(statedb.BlockKey), statedb.Key(statedb.BlockKey, wire.Number(last+1)), func(at, value []byte) (bool, error) {
 		var found statedb.StoredBlock
 		if err := rlp.DecodeBytes(value, &found); err != nil {
 			return false, err
@@ -78,7 +78,7 @@ func (x *Executor) completeUntaggedIndex(ctx context.Context) error {
 				statedb.IndexUntagged(batch, group, block, receipt)
 			}
 		}
-		return true, errors.Join(statedb.Save(batch, wire.Key(wire.UntaggedUntilKey), block, nil), batch.Commit(pebble.NoSync))
+		return true, errors.Join(statedb.Save(batch, statedb.Key(statedb.UntaggedUntilKey), block, nil), batch.Commit(pebble.NoSync))
 	})
 }
 

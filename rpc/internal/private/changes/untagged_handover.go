@@ -78,7 +78,7 @@ func (c *Changes) handOverOne(ctx context.Context, h *statedb.Handover) error {
 	}
 	state, done := c.LatestState()
 	defer done()
-	outcome, block, err := statedb.VersionAt(state.From, wire.Key(wire.SlotKey, h.Address[:], statedb.OutcomeSlot[:]), state.Block)
+	outcome, block, err := statedb.VersionAt(state.From, statedb.Key(statedb.SlotKey, h.Address[:], statedb.OutcomeSlot[:]), state.Block)
 	if err != nil || common.BytesToHash(outcome) != statedb.Approved {
 		return err
 	}
@@ -160,13 +160,4 @@ func (c *Changes) sendHandover(
 		}
 	}
 	return nil
-}
-
-// sourceOf returns the state to hand over: that after the handover's block, or the staged one for a new import.
-func (c *Changes) sourceOf(h *statedb.Handover, state *statedb.State) (*statedb.State, error) {
-	if effect, err := state.Effect(h.Proposal, h.Address); err != nil || !h.IsImport() || effect == statedb.Applied {
-		return state, err
-	}
-	staged, _, err := c.staging()
-	return staged, err
 }
