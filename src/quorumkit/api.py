@@ -52,7 +52,7 @@ _VALIDATORS = 4
 
 @dataclass(frozen=True)
 class Account:
-    """Account that holds ether."""
+    """Account that has ether."""
 
     address: str
     """With the capital letters of its checksum."""
@@ -161,7 +161,7 @@ class Network:
     nodes: Sequence[Node]
     """All nodes: validators first, then observers."""
     accounts: Sequence[Account]
-    """Accounts that hold ether from the first block on."""
+    """Accounts that have ether from the first block on."""
 
     def __init__(self, network: OpenNetwork, *, ours: bool, temporary: bool) -> None:
         self.path, self.chain_id = network.directory.path, network.spec.chain_id
@@ -305,7 +305,7 @@ def start_network(
             times run ahead of the clock when there is more than one block a second, unless `period` is given.
         private: Support private transactions. `goquorum` always does. Not with `clique` on `geth`.
         chain_id: Default: 1337.
-        accounts: Number of accounts that hold ether. Default: 10.
+        accounts: Number of accounts that have ether. Default: 10.
         mnemonic: Words that the accounts' keys are derived from. Default: the words of anvil and Hardhat if the network
             is temporary, otherwise new ones.
         settings: Further fields of `quorumkit.yaml`, such as `{"genesis.gas_limit": 50_000_000}`.

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 OPTIONS = {
     "nodes": (int, "Number of validators. Default: 4."),
-    "accounts": (int, "Number of accounts that hold ether. Default: 10."),
+    "accounts": (int, "Number of accounts that have ether. Default: 10."),
     "engine": (str, "Client, by its name in `engine.kind` of quorumkit.yaml."),
     "consensus": (str, "Consensus, such as clique. Default: bft, with blocks on demand."),
     "period": (int, "Seconds between blocks, in place of blocks on demand."),

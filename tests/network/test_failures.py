@@ -93,7 +93,7 @@ def test_corrupted_keys_are_reported_and_kept(network: RunningNetwork) -> None:
             "does not match the enode",
         ),
         (keystore, b"{", "not a keystore"),
-        (network.node(2) / "node.json", b"{", "not a valid node record"),
+        (network.node(2) / "node.json", b"{", "not a valid node file"),
         (network.path / "genesis.json", b"{", "not a valid genesis"),
     ]
     for file, content, message in cases:

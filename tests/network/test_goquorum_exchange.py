@@ -114,7 +114,7 @@ def attempt(sender: IsolatedNode, receiver: IsolatedNode) -> tuple[str, str] | N
     try:
         return private(sender, receiver)
     except Exception as error:
-        assert "no transaction manager of this network holds" in str(error), error
+        assert "no transaction manager of this network has" in str(error), error
         return None
 
 

@@ -59,7 +59,7 @@ def test_restored_node_waits_for_its_party_and_a_lost_payload_is_voided(tmp_path
             ("eth_getCode", missed["contractAddress"], "latest"),
             ("eth_getStorageAt", contract, "0x0", "latest"),
         ):
-            with pytest.raises(RpcError, match="is held"):
+            with pytest.raises(RpcError, match="is paused"):
                 node(*request)
         written = node.receipt(node.send(to=other["contractAddress"], data=STORAGE.set_data(2), privateFor=["bank"]))
         assert node.stored(other["contractAddress"], written) == 2

@@ -190,11 +190,11 @@ def test_old_copy_refuses_reads_until_its_party_answers(network, tmp_path):
             (group, "eth_blockNumber"),
             (group, "eth_getBlockByNumber", last["blockNumber"], False),
         ):
-            with pytest.raises(RpcError, match=r"the group of node2 and node3 is held .* which node3 sent"):
+            with pytest.raises(RpcError, match=r"the group of node2 and node3 is paused .* which node3 sent"):
                 client(*request)
-        eventually(lambda: "node2 and node3 is held" in private_violations(network), "the violation")
+        eventually(lambda: "node2 and node3 is paused" in private_violations(network), "the violation")
         shown = network.run("status")
-        assert "node2 and node3 is held" in shown.out + shown.err
+        assert "node2 and node3 is paused" in shown.out + shown.err
     wait_for_value(network, missed, 7, 2)
     wait_for_value(network, contract, 43, 2)
     transact(network, 3, [2], to=contract, data=STORAGE.set_data(44))

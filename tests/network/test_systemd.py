@@ -62,7 +62,7 @@ def test_network_unit_starts_and_stops_the_network(bft: Binary, tmp_path: Path) 
 
 @pytest.mark.parametrize(
     ("folder", "runtime", "message"),
-    [("a", "compose", "Docker starts this network"), ("a\nUser=root", "process", "cannot hold the character")],
+    [("a", "compose", "Docker starts this network"), ("a\nUser=root", "process", "cannot contain the character")],
 )
 def test_unit_is_refused(folder: str, runtime: str, message: str, tmp_path: Path) -> None:
     (tmp_path / folder).mkdir()

@@ -26,7 +26,7 @@ backup:
 {{- end -}}
 {{- if $backup.to -}}
 {{- if ne (include "quorumkit.consensus" .) "bft" }}{{ fail "backup.to: only with the consensus kind bft" }}{{ end -}}
-{{- if not $backup.recipients }}{{ fail "backup.recipients: needed with backup.to, as backups hold the node's keys; `age-keygen` makes a key" }}{{ end -}}
+{{- if not $backup.recipients }}{{ fail "backup.recipients: needed with backup.to, as backups contain the node's keys; `age-keygen` makes a key" }}{{ end -}}
 {{- else if or $backup.recipients $backup.schedule $backup.keep -}}
 {{- fail "backup.recipients, backup.schedule, backup.keep: only with backup.to" -}}
 {{- end -}}

@@ -99,7 +99,7 @@ func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
 	if isPending {
 		return refuse("the creation of the private contract %v has failed, or is in no block yet", to)
 	}
-	return refuse("%v is no private contract of this node's, and no account that has sent a transaction or holds ether", to)
+	return refuse("%v is no private contract of this node's, and no account that has sent a transaction or has ether", to)
 }
 
 // waitUntilMined waits until the transactions that an account has sent so far are in blocks, or for creationTimeout.

@@ -125,7 +125,7 @@ func checkLog(log io.Reader) error {
 			} else if len(chunk) == trailerSize && bytes.HasPrefix(chunk, trailer) {
 				break
 			} else if kind == 0 || kind >= len(headerSizes) {
-				return fmt.Errorf("no record at byte %d", offset+at)
+				return fmt.Errorf("no entry at byte %d", offset+at)
 			}
 			size := headerSizes[kind] + int(binary.LittleEndian.Uint16(chunk[4:]))
 			if size > len(chunk) && at+size <= logBlock { // it is being written

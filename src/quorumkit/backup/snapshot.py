@@ -112,7 +112,7 @@ class Snapshot(contextlib.ExitStack):
                 with open(table, "rb", buffering=0, closefd=isinstance(table, Path)) as file:
                     writer.add_file(str(below / folder / name), file.fileno())
         if self._reader and self._reader.poll() is not None:
-            raise NodeError(f"{self._tree.path / _PAYLOADS}: the process that held it for the copy has ended")
+            raise NodeError(f"{self._tree.path / _PAYLOADS}: the process that kept it open for the copy has ended")
 
     def _hold_payloads(self) -> None:
         """Holds SQLite's files under an open read transaction. Until it ends, SQLite changes only those pages of the

@@ -221,8 +221,8 @@ def corrupt(names: tuple[str, ...], yes: bool, seconds: float | None, **shared: 
     """Damage the nodes' chain databases, as a failing disk does.
 
     Each node is stopped, the first 4 KiB of its database's file list are changed, and the node is started. It cannot
-    read its chain, and its status says how to repair it. Try that, or restore the database with `heal`. Keys and the
-    record of what a validator has signed are not touched.
+    read its chain, and its status says how to repair it. Try that, or restore the database with `heal`. Keys and a
+    validator's last vote are not touched.
 
     \b
     quorumkit fault corrupt node4 --yes

@@ -102,7 +102,7 @@ def add(files: Sequence[Path], named: Sequence[str], trust: bool, nodes: OpenNet
         print_json({"network": nodes.spec.name, "history": [*map(asdict, added)]})
         return
     if last_old_hash(nodes) is None:
-        warn(f"the network has not recorded its last old block, so check that its hash was {added[0].block_hash}")
+        warn(f"the network has not stored its last old block, so check that its hash was {added[0].block_hash}")
     for each in added:
         has, kind = "now has" if each.changed else "already had", "its private" if each.private else "the public"
         print_done(f"{nodes.label(each.node)} {has} {kind} history up to block {each.block}")

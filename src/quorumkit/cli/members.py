@@ -274,7 +274,7 @@ def _command(name: str, about: str, *, admits: bool) -> click.Command:
 @click.option("--force", is_flag=True, help="Skip the checks. The chain splits if a silent node has a newer block.")
 @json_option
 def resume(nodes: OpenNetwork, dry_run: bool, force: bool, as_json: bool) -> None:
-    """Continue a chain that halts because validators lost the record of their last vote, or were restored.
+    """Continue a chain that halts because validators lost the file with their last vote, or were restored.
 
     Such a validator does not vote at a height at which it may have voted before. This command checks that all
     validators answer and none is ahead. It then lets as many vote again as needed, restarts them, and waits for blocks.

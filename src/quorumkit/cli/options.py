@@ -364,7 +364,7 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 "--accounts",
                 type=WholeRange(0, 1000),
                 metavar="N",
-                help="How many developer accounts hold ether, with keys that `quorumkit accounts` shows.  "
+                help="How many developer accounts have ether, with keys that `quorumkit accounts` shows.  "
                 "[default: 10; with --exchange or another runtime none]",
             ),
             click.option(

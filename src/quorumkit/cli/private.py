@@ -77,9 +77,10 @@ def _with_nodes(directory: NetworkDirectory, work: Callable[[Connections], Await
 def list_(name: str | None, limit: int | None, after: str | None, directory: NetworkDirectory, as_json: bool) -> None:
     """Show the private contracts of one node or of all nodes, with their parties, states and pending changes.
 
-    A contract is `active`; `waiting` while too few parties can be reached; `held` while a node lacks a payload;
-    `blocked` while a party is not a member; `behind` while a node catches up; `stopped` if the parties' states differ;
-    or `left` on a node that was removed from it. The contracts that `verify` and `check` create have a note.
+    A contract is `active`; `waiting` while too few parties can be reached; `paused` (in JSON `held`) while a node
+    lacks a payload; `blocked` while a party is not a member; `behind` while a node catches up; `stopped` if the
+    parties' states differ; or `left` on a node that was removed from it. The contracts that `verify` and `check` create
+    have a note.
 
     Contracts with the same parties are a group. Append its path to a party's JSON-RPC URL to get the private URL that
     follows the group when its parties change. A group is final once no party can change its results any more.
@@ -140,11 +141,10 @@ def _state(contract: Contract) -> str:
     """Describes a contract's state; with the nodes' names if their states differ."""
     from quorumkit.operations.privacy.private_contracts import listed
 
+    words = {"waiting": f"waiting for {listed(contract.unreachable)}", "held": "paused"}
     names: dict[str, list[str]] = {}
     for name, state in contract.nodes.items():
-        names.setdefault(f"waiting for {listed(contract.unreachable)}" if state == "waiting" else state, []).append(
-            name
-        )
+        names.setdefault(words.get(state, state), []).append(name)
     if len(names) == 1:
         return next(iter(names))
     return "; ".join(f"{state} on {', '.join(each)}" for state, each in names.items())

@@ -19,7 +19,7 @@ MAX_GROUPS = 20
 """Number of groups on the start page; those with problems come first."""
 
 _HARMLESS = ("active", "behind", "held", "left")
-"""States that need no operator. A node that is behind, or stays held, reports that in its status."""
+"""States that need no operator. A node that is behind, or stays paused, reports that in its status."""
 
 _CAUSES = {
     "blocked": "a party is no longer a member",

@@ -1,1 +1,1 @@
-"""Probes the duties of a running node that its daily work does not prove, and repairs its stores."""
+"""Runs a node's health checks on what its daily work does not prove, and repairs its stores."""

@@ -1,4 +1,4 @@
-"""Runs the probes of each node, so that a node is green only while each of them has recently succeeded."""
+"""Runs the probes of each node, so that a node is healthy only while each of them has recently succeeded."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ from quorumkit.util.files import write_if_changed
 from quorumkit.util.tasks import wait_for_event
 
 INTERVAL = 30.0
-"""Seconds between two probes of a duty."""
+"""Seconds between two probes of a health check."""
 _SOON = 1.0
 """The same while the node starts. Also the time before a second look at a new finding."""
 _UNPROVEN_AFTER = 300.0
-"""Seconds for which a duty's probes may end without a result."""
+"""Seconds for which the probes of a health check may end without a result."""
 _PATIENCE = 20.0
 """Seconds for which a command waits for the probes, which continue after that."""
 
 
 @dataclass
 class Duty:
-    """One duty of one node."""
+    """One health check of one node."""
 
     node: Node
     words: str
@@ -83,7 +83,7 @@ class Duty:
 
     @property
     def _applies(self) -> bool:
-        """The stores of a node that starts or fetches the chain may be incomplete, and it is not green anyway."""
+        """The stores of a node that starts or fetches the chain may be incomplete, and it is not healthy anyway."""
         status = self.node.status
         return self.node.is_to_run and status.started and not status.opening and not status.figures.get(FETCHED)
 

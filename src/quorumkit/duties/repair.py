@@ -37,7 +37,7 @@ async def repair(node: Node, names: Sequence[StoreName]) -> list[str]:
         stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
         return sorted({kept for name in names for kept in _set_aside(node.directory, stores[name], stamp)})
     except OSError as error:
-        raise NodeError(f"{error.filename}: {error.strerror}", hint="mend that, and run the command again") from None
+        raise NodeError(f"{error.filename}: {error.strerror}", hint="fix that, and run the command again") from None
     finally:  # even if the caller has disconnected
         node.start()
 

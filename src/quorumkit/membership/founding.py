@@ -98,7 +98,7 @@ class FoundOnce:
                 break
             except NodeError as error:
                 text = f"it cannot tell whether it has founded its network before, as {error.message}"
-                self._wait(Problem("founding_unknown", text, f"mend that, or for a new network {mark.start_over}"))
+                self._wait(Problem("founding_unknown", text, f"fix that, or for a new network {mark.start_over}"))
             await asyncio.sleep(backoff.next())
         text = f"its data is lost: it has founded its network before, but {self._node.directory} is empty"
         self._wait(Problem("data_lost", text, f"{_RESTORE}. To found another network, {mark.start_over}"))
@@ -116,7 +116,7 @@ class FoundOnce:
                 await mark.write(lock.genesis)
             except NodeError as error:
                 text = f"it cannot mark its network as founded, as {error.message}; it {_RISK}"
-                self._report(Problem("founding_unmarked", text, "mend that, or set `founded` to true"))
+                self._report(Problem("founding_unmarked", text, "fix that, or set `founded` to true"))
                 await asyncio.sleep(backoff.next())
             else:
                 self._node.problems.set(_SOURCE, [])

@@ -211,7 +211,7 @@ class ExchangeStore:
         Raises:
             CorruptFileError: the file is damaged.
         """
-        value = self._read(self._joined_path, "record of the invitation")
+        value = self._read(self._joined_path, "file of a redeemed invitation")
         if value is None:
             return None
         with self._reading(self._joined_path):

@@ -296,11 +296,11 @@ def _earlier_run(new: NetworkDirectory, height: int | None) -> _Record | None:
     if not record.exists():
         raise UsageError(f"{new.path} is a network already", hint="name a new directory")
     try:
-        fields = read_json(record, what="record of a migration")
+        fields = read_json(record, what="migration file")
         header, use, leave = StateHeader(**fields["header"]), dict(fields["use"]), list(fields["leave"])
         times = TimeChoices(**fields["times"]) if fields.get("times") else None
     except (TypeError, KeyError, ValueError):
-        raise CorruptFileError(f"{record}: not a record of a migration") from None
+        raise CorruptFileError(f"{record}: not a migration file") from None
     if height not in (None, header.block):
         raise UsageError(
             f"{new.path} has the state after block {header.block}, not {height}",

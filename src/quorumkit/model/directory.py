@@ -202,7 +202,9 @@ class NetworkDirectory:
         records = [read_record(self.node(name)) for name in node_names(spec)]
         for ordinal, record in zip(own_ordinals(spec), records, strict=True):
             if record.ordinal != ordinal:
-                raise CorruptFileError(f"{self.node(node_name(ordinal))}: contains the record of node{record.ordinal}")
+                raise CorruptFileError(
+                    f"{self.node(node_name(ordinal))}: contains the node file of node{record.ordinal}"
+                )
         if spec.member:
             return MemberNetwork.of(spec, records[0], self.node(records[0].name))
         return self._planned(spec, [record.node for record in records])

@@ -53,7 +53,7 @@ class LinkSpec(Part):
     files have absolute paths, and are read again when they change."""
 
     port: int | None = Field(default=None, ge=0, le=65535)
-    """The port that the other members dial; 0 for five ports. Without a port, the other fields still hold for
+    """The port that the other members dial; 0 for five ports. Without a port, the other fields still apply to
     connections to the links of others. A newcomer gets a port if the validator that invites it has one."""
     listen_port: int | None = Field(default=None, ge=1, le=65535)
     """The port on which the node listens, if a balancer or a NAT leads `port` to another. Default: `port`."""

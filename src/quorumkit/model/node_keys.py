@@ -200,11 +200,11 @@ def check_identity(directory: Path, identity: PublicIdentity, further: ExtraKeys
     _read_address(directory, identity.account)
     if identity.tm_key is not None and _read_tm_key(directory) != identity.tm_key:
         raise CorruptFileError(
-            f"{directory / TM_PUBLIC_KEY}: does not match the TM public key in this node's record", hint=_RESTORE
+            f"{directory / TM_PUBLIC_KEY}: does not match the TM public key in the node file", hint=_RESTORE
         )
     if further is not None and (found := dict(further.read(directory))) != dict(identity.further_keys):
         name = next(name for name in further.names if found.get(name) != identity.further_keys.get(name))
-        raise CorruptFileError(f"{directory}: its key `{name}` does not match this node's record", hint=_RESTORE)
+        raise CorruptFileError(f"{directory}: its key `{name}` does not match the node file", hint=_RESTORE)
 
 
 def load_account_key(directory: Path, account: str) -> bytes:

@@ -205,7 +205,7 @@ def unknown_to_first_release(what: str) -> NodeError:
 def has_first_format(directory: Path) -> bool:
     """Whether Quorumkit 0.1.0 wrote the record in a node's directory; False if there is no record."""
     try:
-        value = read_json(directory / RECORD_NAME, what="node record")
+        value = read_json(directory / RECORD_NAME, what="node file")
     except (OSError, CorruptFileError):
         return False
     return isinstance(value, dict) and value.get("format") == 1
@@ -215,7 +215,7 @@ def made_with(directory: Path) -> dict[str, str]:
     """The node's settings whose defaults may differ in a later release, as spec fields by dotted path. Empty if the
     record is missing or unreadable."""
     try:
-        value = read_json(directory / RECORD_NAME, what="node record")
+        value = read_json(directory / RECORD_NAME, what="node file")
         return {
             "engine.kind": str(value["engine"]["kind"]),
             "consensus.kind": str(value["consensus"]["kind"]),
@@ -235,7 +235,7 @@ def read_record(directory: Path) -> NodeRecord:
     """
     path = directory / RECORD_NAME
     try:
-        value: Any = read_json(path, what="node record", hint=_WRITTEN_AGAIN)
+        value: Any = read_json(path, what="node file", hint=_WRITTEN_AGAIN)
     except FileNotFoundError:
         raise CorruptFileError(f"{path}: there is no such file", hint=_WRITTEN_AGAIN) from None
     written = value.get("format") if isinstance(value, dict) else None

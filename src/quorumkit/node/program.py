@@ -290,7 +290,7 @@ class Program:
         except (QuorumkitError, OSError):
             pass
         except Exception as error:
-            node.reporter.report_until_ready("its record", error)
+            node.reporter.report_until_ready("its node file", error)
         for extension in self._options.extensions:
             extension.attach(node)
         self._network = node.network or self._network

@@ -1,4 +1,4 @@
-"""Mends those files of a node that need no decision of its operator, and names the remedy for the others."""
+"""Fixes those files of a node that need no decision of its operator, and names the remedy for the others."""
 
 from __future__ import annotations
 

@@ -310,7 +310,7 @@ def record_network(
     """
     if has_node_records(directory) and not matches_records(directory, statuses):
         raise UnknownNodesError(
-            f"{directory.path}: the running nodes are not those recorded here, but another network's",
+            f"{directory.path}: the running nodes belong to another network, as they match no node file here",
             hint="restore the disks from a backup; or, to keep the running nodes, remove nodes/ and genesis.json",
         )
     identities = [  # a denied node may have lost its keys

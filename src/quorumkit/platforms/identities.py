@@ -28,7 +28,7 @@ def ensure_join_secret(directory: Path) -> Path:
 
 
 def keep_join_secret(directory: NetworkDirectory) -> None:
-    """Mends a member's join secret and its invited node's copy from each other. The others would refuse a new one.
+    """Fixes a member's join secret and its invited node's copy from each other. The others would refuse a new one.
 
     Raises:
         CorruptFileError: it is lost, and there is no copy.

@@ -82,7 +82,7 @@ def render_unit(
 def _escape(text: str) -> str:
     if found := _UNSUPPORTED.search(text):
         raise UsageError(
-            f"{text!r}: a systemd unit cannot hold the character {found[0]!r}", hint="use a path without it"
+            f"{text!r}: a systemd unit cannot contain the character {found[0]!r}", hint="use a path without it"
         )
     return text.replace("%", "%%")
 

@@ -131,7 +131,7 @@ class Parties:
             holder = self._url_of.get(key)
             if self._pinned or key in self.own_keys or holder is not None:
                 reason = "tm.conf does not list it there" if self._pinned else f"it is {holder or self.own_url}'s"
-                refused.append(f"{peer.url} says it holds {format_public_key(key)}: refused, {reason}")
+                refused.append(f"{peer.url} says it has {format_public_key(key)}: refused, {reason}")
             else:
                 self._url_of[key] = peer.url
                 peer.keys.add(key)

@@ -271,7 +271,7 @@ class PeerClient:
             reason = f"; not heard from yet: {', '.join(missing[:5])}" if missing else ""
             if key in self._parties.names:
                 raise UnknownPartyError(f"party {self._parties.describe(key)} is no longer a member of the network")
-            raise UnknownPartyError(f"no transaction manager of this network holds {format_public_key(key)}{reason}")
+            raise UnknownPartyError(f"no transaction manager of this network has {format_public_key(key)}{reason}")
         return peer
 
     async def _post(self, peer: Peer, path: str, body: bytes, **options: Any) -> tuple[int, bytes]:

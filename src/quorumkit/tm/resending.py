@@ -48,7 +48,7 @@ class Resending:
         if key in self._without_proof or self.challenges.answered_by(key, body, authorization):
             return
         raise UnprovenError(
-            f"prove that you hold {format_public_key(key)}: its payloads are resent to nobody else",
+            f"prove that you have the private key of {format_public_key(key)}: its payloads are resent to nobody else",
         )
 
     async def resend_one(self, payload_hash: bytes, key: bytes) -> EncryptedPayload:

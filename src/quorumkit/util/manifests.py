@@ -108,7 +108,7 @@ def _files_in(manifest: Path) -> tuple[dict[int, int], int]:
             elif tag in _NEW:
                 tables[values[0], values[1]] = values[2]
     if is_empty:
-        raise ValueError("no record")
+        raise ValueError("no entry")
     return {number: size for (_, number), size in tables.items()}, first_log
 
 
@@ -123,7 +123,7 @@ def _records(manifest: Path) -> Iterator[bytes]:
                 if end > len(block) or (not kind and not any(block[at:]) and not file.read(1)):
                     return
                 if kind not in (_FULL, _FIRST, _MIDDLE, _LAST):
-                    raise ValueError("no record")
+                    raise ValueError("no entry")
                 record += block[begin : (at := end)]
                 if kind in (_FULL, _LAST):
                     yield bytes(record)

@@ -212,7 +212,7 @@ def test_peer_that_claims_anothers_key(network, pinned):
         holders = [url for url, peer in peers(one).items() if two.key in peer["keys"]]
         # Without keys in tm.conf, the first peer to claim a key holds it.
         assert holders == [two.url] if pinned else len(holders) == 1
-        until(lambda: "says it holds" in one.log, what="the log to tell")
+        until(lambda: "says it has" in one.log, what="the log to tell")
     finally:
         liar.close()
 

@@ -46,7 +46,7 @@ def test_unit_quotes_spaces_and_escapes_specifiers(tmp_path: Path, capsys: Captu
 def test_path_that_a_unit_cannot_hold_is_refused(tmp_path: Path, capsys: Capture, folder: str) -> None:
     assert run(["systemd", network_at(tmp_path / folder)]) == 2
     out, err = capsys.readouterr()
-    assert (out, "a systemd unit cannot hold the character" in err) == ("", True)
+    assert (out, "a systemd unit cannot contain the character" in err) == ("", True)
 
 
 def test_containers_need_no_unit(tmp_path: Path, capsys: Capture) -> None:

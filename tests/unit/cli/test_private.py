@@ -364,7 +364,9 @@ def test_list_says_who_must_upgrade(bank: FakeParties, command: Command) -> None
     bank.states["node1", contract] = "held"
     group = {"parties": keys, "outdated": keys[1:], "text": "node2 must upgrade"}
     bank.nodes["node1"].answers["quorumkit_privateStatus"] = {"notFinal": [group]}
-    assert command("list").err == "warning: node2 must upgrade\n"
+    listing = command("list")
+    assert listing.err == "warning: node2 must upgrade\n"
+    assert "paused on node1; active on node2" in listing.out
     shown = command("list --json").json
     assert [each["name"] for each in shown["not_final"][0]["outdated"]] == ["node2"]
     assert (shown["contracts"][0]["state"], shown["contracts"][0]["final"]) == ("held", False)

@@ -321,7 +321,7 @@ def test_later_run_must_be_of_the_same_block(command, migrate, networks):
     networks.add_public(SAFE, Account(balance=1))
     assert "was migrated from another network" in migrate().err
     Path("new/.state/migration.json").write_text("{}")
-    assert "not a record of a migration" in migrate().err
+    assert "not a migration file" in migrate().err
 
 
 def test_history_is_prepared_and_can_follow_the_state(migrate, history):

@@ -207,12 +207,12 @@ def test_nodes_with_unknown_identities_are_stopped(case: Case) -> None:
     case.form()
     asyncio.run(case.fake.stop(None, silent))
     case.fake.on_start = lambda: case.agree(first=10)
-    with pytest.raises(NodeError, match="not those recorded here"):
+    with pytest.raises(NodeError, match="belong to another network"):
         case.form()
     assert case.fake.calls[-1] == "stop"
     assert [node.identity.account for node in case.directory.load().nodes] == ACCOUNTS
     case.fake.runs = True  # started by hand
-    with pytest.raises(NodeError, match="not those recorded here"):
+    with pytest.raises(NodeError, match="belong to another network"):
         case.form()
     assert case.fake.runs
 

@@ -93,7 +93,7 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	isHeld := now.Holds[wire.PartiesHash(p.Before)].At != 0 || now.Changing.Precede(p)
 	release()
 	if isHeld {
-		return fmt.Errorf("%w, as the contracts are held", statedb.ErrBehind)
+		return fmt.Errorf("%w, as the contracts are paused", statedb.ErrBehind)
 	}
 	if err := cmp.Or(k.checkNoneTaken(p), k.checkNoCollision(state, p, address)); err != nil {
 		return localError{err}

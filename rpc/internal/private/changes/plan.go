@@ -274,7 +274,7 @@ func CheckNewParties(identity *tm.Identity, parties []string) error {
 		case !member.IsMember && member.Name != "":
 			return fmt.Errorf("party %s is no longer a member of the network", party)
 		case !member.IsMember:
-			return fmt.Errorf("no transaction manager of this network holds %s", party)
+			return fmt.Errorf("no transaction manager of this network has %s", party)
 		}
 	}
 	return nil

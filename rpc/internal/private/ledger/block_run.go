@@ -203,7 +203,7 @@ func (r *blockRun) wait(step statedb.Waiting) error {
 }
 
 // errNeedsHeld ends a transaction whose result depends on a group that is held.
-var errNeedsHeld = errors.New("the transaction reads a group that is held")
+var errNeedsHeld = errors.New("the transaction reads a group that is paused")
 
 // execute runs a transaction. It waits instead if it reads a group with more parties that is held, or a contract whose change of
 // parties waits.

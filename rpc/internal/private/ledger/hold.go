@@ -138,7 +138,7 @@ func (a *Agreement) Describe(h FirstWait) string {
 	if len(h.Groups) == 0 {
 		subject = "contracts that go to %s are"
 	}
-	return fmt.Sprintf(subject+" held from block %d: "+cause, a.manager.ListNames(h.Parties), h.At.Block(), h.Transaction, sender)
+	return fmt.Sprintf(subject+" paused from block %d: "+cause, a.manager.ListNames(h.Parties), h.At.Block(), h.Transaction, sender)
 }
 
 // Ballot is like that of the registry, and also counts this node's promise.

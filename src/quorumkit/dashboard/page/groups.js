@@ -17,8 +17,9 @@ const STATES = {
 };
 
 const about = (name) => STATES[name] || ["fair", ""];
+const word = (name) => (name === "held" ? "paused" : name);
 
-export const contractState = (name, isExplained) => [badge(about(name)[0], name), isExplained ? ` ${about(name)[1]}` : ""];
+export const contractState = (name, isExplained) => [badge(about(name)[0], word(name)), isExplained ? ` ${about(name)[1]}` : ""];
 
 export const groupFacts = (group) => [
   ["Chain id", group.chain_id && el("code", {}, String(group.chain_id))],
@@ -29,7 +30,7 @@ function groupTable(groups) {
   const line = (group) => el("tr", {},
     el("th", { scope: "row" }, link("group", group.id, group.parties.map(label).join(", "))),
     el("td", {}, group.chain_id ? el("code", {}, String(group.chain_id)) : "–"),
-    el("td", {}, Object.entries(group.states).map(([name, many]) => badge(about(name)[0], `${number(many)} ${name}`))));
+    el("td", {}, Object.entries(group.states).map(([name, many]) => badge(about(name)[0], `${number(many)} ${word(name)}`))));
   return table("Private groups", [["Parties"], ["Chain id"], ["Contracts"]], el("tbody", { class: "groups" }, groups.map(line)));
 }
 
@@ -61,7 +62,7 @@ function contract({ address, state: name, nodes, mandatory }) {
   return el("tr", {},
     el("th", { scope: "row" }, addressLink(address, true)),
     el("td", {}, contractState(name)),
-    el("td", {}, Object.entries(nodes).map(([node, there], at) => [at ? ", " : "", parties([node]), differ ? ` (${there})` : ""])),
+    el("td", {}, Object.entries(nodes).map(([node, there], at) => [at ? ", " : "", parties([node]), differ ? ` (${word(there)})` : ""])),
     el("td", {}, mandatory.length ? parties(mandatory) : "–"));
 }
 

@@ -93,9 +93,7 @@ class CommittedFile:
             self._path.parent.mkdir(parents=True, exist_ok=True)
             write_atomic(self._path, json.dumps(value).encode() + b"\n", mode=SECRET_MODE, durable=False)
         except OSError as error:
-            raise QuorumkitError(
-                f"{self._path}: {error.strerror or error}: cannot record the committed block"
-            ) from None
+            raise QuorumkitError(f"{self._path}: {error.strerror or error}: cannot store the committed block") from None
         self.last = committed
 
 

@@ -49,7 +49,7 @@ def write_fork_time(directory: Path, time: int) -> None:
     try:
         write_atomic(path, json.dumps({AMSTERDAM: time}).encode() + b"\n")
     except OSError as error:
-        raise QuorumkitError(f"{path}: {error.strerror or error}: cannot record the time of the fork") from None
+        raise QuorumkitError(f"{path}: {error.strerror or error}: cannot store the time of the fork") from None
 
 
 def fork_flags(directory: Path) -> list[str]:

@@ -77,7 +77,7 @@ async def send_ether(network: OpenNetwork, to: str, wei: int, timeout: float = T
                 ) from None
             if sent is None:
                 raise NodeError(
-                    f"no account of {network.spec.name} holds {format_ether(wei)} and enough for gas",
+                    f"no account of {network.spec.name} has {format_ether(wei)} and enough for gas",
                     hint="send less: `quorumkit accounts` shows the balances of developer accounts",
                 )
             sender, whose, transaction = sent

@@ -166,7 +166,7 @@ async def _history(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[F
             effect = "refuses requests for them" if has["refuses"] else "shows them as empty, which misleads indexers"
             text = f"{nodes.label(name)} lacks {what} before block {int(has['firstBlock'], 16)}, and {effect}"
             if alike := [nodes.label(each) for each, its in found.answers.items() if each != name and its == has]:
-                text += f"; the same holds for {', '.join(alike)}"
+                text += f"; the same applies to {', '.join(alike)}"
             option = f" --node {nodes.label(name)}" if has["public"] else ""
             other = f"set rpc.missing_history to {'empty' if has['refuses'] else 'refuse'}"
             advice = f"run quorumkit history add FILE{option}, or {other}: docs/how-to/leave-goquorum.md"

@@ -312,7 +312,7 @@ def candidate_of(nodes: Nodes, text: str, *, admits: bool) -> Candidate:
         member = nodes.member(text)
     if address_of(nodes, member) == NO_ACCOUNT:
         raise UsageError(
-            f"{member.label}: its record is {'lost' if member.own else 'not here'}, and with it its validator address",
+            f"{member.label}: its node file is {'lost' if member.own else 'not here'}, so its address is unknown",
             hint="`quorumkit validators` lists it without a name: remove it by its address, 0x…",
         )
     if admits and member.denied:

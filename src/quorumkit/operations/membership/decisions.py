@@ -383,7 +383,7 @@ class _Finder:
         try:
             motions = await void_motions(parties)
         except RpcError as error:
-            self.unread.append(f"cannot read which private groups are held: {error.message}")
+            self.unread.append(f"cannot read which private groups are paused: {error.message}")
             return []
         return [
             _open(each, each.last_tally(), partial(each.approve_all, self._progress, self._confirm)) for each in motions

@@ -107,7 +107,7 @@ async def test_busy_node_account_is_used_last(bank: Any) -> None:
 
 
 async def test_amount_above_every_balance_is_refused(bank: Any) -> None:
-    with pytest.raises(NodeError, match="no account of bank holds 100 ether"):
+    with pytest.raises(NodeError, match="no account of bank has 100 ether"):
         await pay(bank, 100 * ETHER)
 
 

@@ -207,7 +207,7 @@ def test_validator_without_a_record_is_named_by_address() -> None:
     network, _, _ = network_of(5)
     lost = replace(network.nodes[2], identity=replace(network.nodes[2].identity, account=NO_ACCOUNT))
     network = replace(network, nodes=(*network.nodes[:2], lost, *network.nodes[3:]))
-    with pytest.raises(UsageError, match="node3: its record is lost"):
+    with pytest.raises(UsageError, match="node3: its node file is lost"):
         candidate_of(FakePlatform(network).open(), "3", admits=False)
 
 

@@ -376,7 +376,7 @@ def test_corrupted_record_is_reported_with_a_working_hint(content: str, generate
 def test_misplaced_record_is_reported(generated: NetworkDirectory) -> None:
     one, two = (generated.node(name) / "node.json" for name in ("node1", "node2"))
     two.write_bytes(one.read_bytes())
-    with pytest.raises(CorruptFileError, match=r"node2: .* record of node1"):
+    with pytest.raises(CorruptFileError, match=r"node2: .* node file of node1"):
         generated.load()
 
 

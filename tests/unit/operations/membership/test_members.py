@@ -108,7 +108,7 @@ async def test_node_with_a_lost_disk_is_voted_out_and_removed(
     unknown = "0x" + "ab" * 20
     platform.chain.validators.append(unknown)
     shutil.rmtree(directory.node("node6"))  # the unknown validator may be this node
-    with pytest.raises(UsageError, match="node6: its record is lost"):
+    with pytest.raises(UsageError, match="node6: its node file is lost"):
         await remove_node(directory, "node6", silent)
 
 

@@ -284,7 +284,7 @@ def test_foreign_nodes_on_the_volumes_are_stopped(directory: NetworkDirectory, e
     form(directory)
     asyncio.run(open_platform(directory, APART).stop(None, silent))
     engine.first = 10
-    with pytest.raises(NodeError, match="not those recorded here"):
+    with pytest.raises(NodeError, match="belong to another network"):
         form(directory)
     assert engine.containers == {}
 

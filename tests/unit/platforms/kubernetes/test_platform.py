@@ -207,7 +207,7 @@ def test_unlabelled_claims_are_labelled_once_their_nodes_are_known(
     cluster.claims = dict.fromkeys(cluster.claims)
     cluster.first = 10
     cluster.installed = False
-    with pytest.raises(NodeError, match="not those recorded here"):
+    with pytest.raises(NodeError, match="belong to another network"):
         form(directory)
     assert not cluster.installed and set(cluster.claims.values()) == {None}, "strangers' claims are not marked"
     cluster.first = 0

@@ -77,7 +77,7 @@ class LastVote:
         try:
             canonical.timestamp.CopyFrom(type(canonical).FromString(self._signed[start:]).timestamp)
         except DecodeError:
-            raise RefusedError("the record of this step is damaged") from None
+            raise RefusedError("its last vote, which was for this step, is damaged") from None
         if framed(canonical) != self._signed:
             raise RefusedError("it has signed something else for this step")
         item.timestamp.CopyFrom(canonical.timestamp)

@@ -1,6 +1,6 @@
 """Finds out whether validators that may not vote yet halt the chain, and lets the operator end such a halt.
 
-A validator that lost the record of its last vote skips the heights at which it may have voted (`signing_height`). If
+A validator that lost the file with its last vote skips the heights at which it may have voted (`signing_height`). If
 such validators have a third of the votes, the others cannot decide these heights, and the chain halts for ever.
 
 Voting at such a height again is safe if no node has decided it. A node can check that only for the members that answer,
@@ -86,7 +86,7 @@ class Survey:
         caution = ", unless other validators were added since then" if len(self.powers) == 1 else ""
         return (
             f"blocks cannot continue: height {self.next_height} needs the vote of {self.named(self.skipping)}, and"
-            f" {who} may have voted there before losing the record of the last vote or being restored."
+            f" {who} may have voted there before losing the file with the last vote or being restored."
             f" Start all validators, then run `{RESUME_COMMAND}`{caution}"
         )
 

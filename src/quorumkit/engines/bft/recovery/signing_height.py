@@ -64,7 +64,7 @@ async def find_last_signed_height(
     *,
     timeout: float | None = None,
 ) -> bool:
-    """Sets the height from which a node may vote that was restored alone, or lost the record of its last signature.
+    """Sets the height from which a node may vote that was restored alone, or lost the file with its last vote.
     Call it before CometBFT starts.
 
     Returns False if too few other nodes reported their height within `timeout` seconds. The node then starts with its
@@ -76,7 +76,7 @@ async def find_last_signed_height(
     signed = last_signed(directory)
     if signed not in (None, LAST_HEIGHT):
         return True
-    reason = "the node lost the record of its last vote" if signed is None else "the node's last vote is unknown"
+    reason = "the node lost the file with its last vote" if signed is None else "the node's last vote is unknown"
     log("INFO", f"{reason}: asking the other nodes from which height it may vote")
     has_blocks = not CommittedFile(directory / COMMITTED_FILE).is_empty
     timeout = timeout or (_TIMEOUT_WITH_BLOCKS if has_blocks else _RESTORE_TIMEOUT)

@@ -80,7 +80,7 @@ def test_store_is_empty_until_the_first_commit(tmp_path: Path) -> None:
 
 def test_unwritable_commit_record_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "data").write_text("")
-    with pytest.raises(QuorumkitError, match="cannot record"):
+    with pytest.raises(QuorumkitError, match="cannot store"):
         CommittedFile(tmp_path / "data" / "committed.json").commit(1, "0x" + "12" * 32)
 
 
