@@ -12,10 +12,8 @@ from support.paths import ROOT
 
 pytestmark = pytest.mark.release
 
-MARKERS = {"compose": pytest.mark.compose, "kubernetes": pytest.mark.cluster}
 
-
-@pytest.mark.parametrize("name", [pytest.param(name, marks=MARKERS.get(name, ())) for name in NAMES])
+@pytest.mark.parametrize("name", NAMES)
 def test_benchmark_runs(name, tmp_path_factory):
     command = [sys.executable, ROOT / f"benchmarks/{name}.py", "--quick"]
     # A benchmark that fails leaves its network in this folder, from which the logs are then kept.

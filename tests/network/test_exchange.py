@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import json
-import socketserver
 import subprocess
 import sys
-import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,8 +12,8 @@ import pytest
 
 from quorumkit.engines.base import Binary
 from support.clique import CLIQUE
-from support.isolated_nodes import IsolatedNetwork, IsolatedNode
-from support.networks import TIMEOUT, RunningNetwork, eventually, quorumkit
+from support.isolated_nodes import IsolatedNetwork
+from support.networks import TIMEOUT, RunningNetwork, eventually
 
 pytestmark = pytest.mark.network
 
@@ -63,66 +60,6 @@ def test_up_with_exchange_ends_in_a_verified_network(new_network: Callable[[str]
         network.run("down")
 
 
-def test_hostile_listener_crashes_no_node(new_network: Callable[[str], RunningNetwork]) -> None:
-    """It has no secret, and answers with binary data."""
-    network = new_network("bank")
-    asked = []
-
-    class Stranger(socketserver.StreamRequestHandler):
-        def handle(self) -> None:
-            while self.rfile.readline(65536).strip():
-                pass
-            asked.append(self.client_address)
-            self.wfile.write(b"HTTP/1.1 200 \xff\x1b[31m\r\nQuorumkit-Answer: \xff\r\nContent-Length: 2\r\n\r\n{}")
-
-    class Listener(socketserver.ThreadingTCPServer):
-        allow_reuse_address = True
-
-    try:
-        network.run("up", "--exchange", *CLIQUE, "-n", "3", "--json")
-        port = json.loads((network.path / ".state/exchange-ports.json").read_text())["first"] + 2
-        program = psutil.Process(json.loads((network.node(3) / ".state/supervisor.json").read_text())["pid"])
-        program.terminate()
-        program.wait(TIMEOUT)
-        with Listener(("127.0.0.1", port), Stranger) as server:
-            threading.Thread(target=server.serve_forever, daemon=True).start()
-            for number in (1, 2):  # this node asks it at once, as do all others
-                before = len(asked)
-                answer = quorumkit("node", "replace", "node3", "--through", network.node(number))
-                assert answer.code == 1
-                assert "node3: no answer" in answer.err
-                assert "\x1b" not in answer.err
-                assert len(asked) > before
-            server.shutdown()
-        report = quorumkit("status", network.path, "--json").json["nodes"]
-        assert [node["state"] for node in report[:2]] == ["running", "running"]
-        for number in (1, 2):
-            log = (network.node(number) / f".state/logs/node{number}.log").read_text(errors="replace")
-            assert "Traceback" not in log
-        assert network.run("up", "--json", "--verify").json["verify"]["ok"] is True
-    finally:
-        network.run("down")
-
-
-def test_late_starts_are_awaited_and_a_crash_is_resumed(party: Callable[[int], IsolatedNetwork]) -> None:
-    here = party(4)
-    one, two, three, four = here.nodes
-    one.start()
-    three.start()
-    eventually(lambda: "node2" in one.readyz()[1] and "node4" in one.readyz()[1], "it says whom it waits for")
-    assert one.readyz()[0] == 503
-    assert "exchanging" in one.readyz()[1]
-    eventually(lambda: "the identity of node2" in one.log, "the log says so too")
-    two.start()
-    eventually(lambda: "node2" not in one.readyz()[1], "node2 was heard of")
-    two.stop(kill=True)
-    four.start()
-    two.start()
-    for node in here.nodes:
-        eventually(node.runs, f"{node.path.name} runs", timeout=2 * TIMEOUT, pause=0.2)
-    here.verify(*here.nodes)
-
-
 def test_any_node_restarts_alone(party: Callable[[int], IsolatedNetwork]) -> None:
     here = party(3)
     here.form()
@@ -147,65 +84,14 @@ def test_any_node_restarts_alone(party: Callable[[int], IsolatedNetwork]) -> Non
     here.verify(*here.nodes)
 
 
-def test_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Callable[[int], IsolatedNetwork]) -> None:
-    here = party(4)
-    here.form()
-    late = here.add(IsolatedNode(here, 6))
-    here.write_hosts(*here.nodes, late)
-    late.start()
-    eventually(late.runs, "the latecomer runs", pause=0.2)
-    assert late.record.role == "observer"
-    assert len(late.peers()) == 4
-    here.verify(*here.nodes, late)
-
-    lost = here.nodes[3]
-    old = lost.record.identity.enode_key
-    lost.stop()
-    new = here.add(IsolatedNode(here, 4, "node4-new-disk"))
-    new.start()
-    eventually(lambda: "quorumkit node replace" in new.readyz()[1], "it names the remedy")
-    refused = "refused [identity_changed]"
-    eventually(lambda: any(refused in node.log for node in here.nodes[:3]), "the others refuse it")
-    assert new.readyz()[0] == 503
-    assert not (new.path / "node.json").exists()
-    assert not any(here.replace("node4", late, *here.nodes[:2]))  # a latecomer's signature does not count
-    assert new.readyz()[0] == 503
-    answer = quorumkit("node", "replace", "node4", "--through", here.nodes[2].path, "--json")
-    assert (answer.code, answer.json["replaced"]) == (3, True), "the old identity still has its seat"
-    assert answer.json["signed"] == ["node1", "node2", "node3"]
-    key = answer.json["enode_key"]
-    eventually(new.runs, "the new identity runs", timeout=2 * TIMEOUT, pause=0.2)
-    assert new.record.role == "observer"
-    for node in here.nodes[:3]:
-        eventually(
-            lambda node=node: key in node.peers() and old not in node.peers(),  # type: ignore[misc]
-            "the peers are updated",
-            pause=0.2,
-        )
-    here.verify(*here.nodes[:3], new, late)
-
-    back = lost  # the old disk, found again, is refused
-    new.stop()
-    back.start()
-    claim = f"the key {old[:16]}… was replaced"
-    eventually(lambda: any(claim in node.log for node in here.nodes[:3]), "the old identity is refused in its turn")
-    assert all(old not in node.peers() for node in here.nodes[:3])
-    back.stop()
-    new.start()
-    eventually(new.runs, "the new identity runs again", timeout=2 * TIMEOUT, pause=0.2)
-    later = here.add(IsolatedNode(here, 7))
-    here.write_hosts(*here.nodes, late, later)
-    later.start()
-    eventually(later.runs, "a node that joins after a replacement runs", timeout=2 * TIMEOUT, pause=0.2)
-    here.verify(*here.nodes[:3], new, later)
-
-
 def test_hostile_client_does_not_prevent_agreement(party: Callable[[int], IsolatedNetwork]) -> None:
     here = party(3)
     one, two, three = here.nodes
     one.start()
     two.start()
-    eventually(lambda: one.readyz()[0] == 503, "it serves")
+    eventually(lambda: "node3" in one.readyz()[1], "it says whom it waits for")
+    code, reason = one.readyz()
+    assert (code, "exchanging" in reason) == (503, True)
     hostile = subprocess.Popen(
         [sys.executable, "-c", HOSTILE, one.address, str(here.exchange)],
         stdout=subprocess.DEVNULL,

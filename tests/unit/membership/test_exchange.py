@@ -54,7 +54,9 @@ async def test_nodes_report_what_they_wait_for(exchange_nodes) -> None:
     async with exchange_nodes() as nodes:
         one, two, three = nodes.participants
         one.start()
+        await until(lambda: "node2" in one.waits_for and "node3" in one.waits_for, one.waits_for)
         two.start()
+        await until(lambda: "node2" not in one.waits_for, one.waits_for)
         await until(lambda: "identity of node3 (connection refused)" in one.waits_for, one.waits_for)
         await until(lambda: "identity of node3" in two.waits_for, two.waits_for)
         assert one.logged("the identity of", "node3")
@@ -221,6 +223,7 @@ async def test_lost_disk_is_refused_until_it_is_replaced(exchange_nodes) -> None
         await until(lambda: one.logged("refused [identity_changed]"), f"{one.log}")
         await asyncio.sleep(0.3)
         assert not lost.exchange.locked.is_set()  # type: ignore[union-attr]
+        assert not (lost.directory / "node.json").exists()
         with pytest.raises(NodeError, match="has not changed"):
             await one.exchange.replace("node2")  # type: ignore[union-attr]
         first = await one.exchange.replace("node3")  # type: ignore[union-attr]

@@ -14,6 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from quorumkit.errors import NodeError
 from quorumkit.membership import http_api
 from quorumkit.membership.http_api import ExchangeClient, RefusedError, UnreachableError
 from quorumkit.membership.messages import PullAnswer, PullRequest, Report, Signed, parse, sign, verify_document
@@ -319,6 +320,9 @@ async def test_hostile_listener_crashes_no_node(exchange_nodes) -> None:
             assert each.exchange._updater is not None
             await each.exchange._updater.sync_all()
         await until(lambda: asked[0] >= 2, "and after it")
+        with pytest.raises(NodeError, match="node3: no answer") as refused:
+            await one.exchange.replace("node3")
+        assert refused.value.message.isprintable()
         listener.close()
         assert all(each.task is not None and not each.task.done() for each in (one, two))
         assert not any("Traceback" in line for each in (one, two) for line in each.log)

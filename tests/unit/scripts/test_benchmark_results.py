@@ -8,8 +8,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 import measuring
 from all import NAMES, README
 from results import blocks, with_result
@@ -39,10 +37,10 @@ def test_readme_names_each_benchmark_and_the_run_of_each_table():
 
 
 def test_write_refuses_a_benchmark_without_a_block():
-    command = [sys.executable, README.with_name("all.py"), "--write", "sender"]
+    command = [sys.executable, README.with_name("all.py"), "--write", "memory"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (2, "")
-    assert "<!-- sender -->" in done.stderr
+    assert "<!-- memory -->" in done.stderr
 
 
 def test_row_has_median_and_range(capsys):
@@ -50,12 +48,11 @@ def test_row_has_median_and_range(capsys):
     assert capsys.readouterr().out.splitlines()[-1] == "| 5 | 2.25 s (1–3.50) |"
 
 
-@pytest.mark.parametrize(("name", "tool"), [("compose", "docker"), ("kubernetes", "helm"), ("rpc", "wrk")])
-def test_unavailable_benchmark_is_skipped_with_a_message(name: str, tool: str, tmp_path: Path) -> None:
-    script = measuring.ROOT / f"benchmarks/{name}.py"
+def test_unavailable_benchmark_is_skipped_with_a_message(tmp_path: Path) -> None:
+    script = measuring.ROOT / "benchmarks/rpc.py"
     bare = os.environ | {"PATH": str(tmp_path)}
     done = subprocess.run([sys.executable, script, "--quick"], env=bare, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stdout) == (0, f"skipped: {tool} is not on PATH\n")
+    assert (done.returncode, done.stdout) == (0, "skipped: wrk is not on PATH\n")
 
 
 def test_every_benchmark_has_the_common_options() -> None:
