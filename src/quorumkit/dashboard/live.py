@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -21,14 +21,12 @@ from quorumkit.dashboard.rules import load_rules, rules_summary
 from quorumkit.dashboard.view import View
 from quorumkit.dashboard.votes import load_votes, open_decisions, with_waiting_decisions
 from quorumkit.ethereum.abi import Interfaces
-from quorumkit.model.advice import directory_option
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus, fault_words
 from quorumkit.model.software import nodes_by_software
 from quorumkit.node.log import ErrorReporter, restart_on_error
 from quorumkit.operations.lifecycle.nodes import validators_up
-from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import one_line
 from quorumkit.util.tasks import background_tasks
 
@@ -39,6 +37,7 @@ class LiveNetwork:
     def __init__(self, view: View, interfaces: Interfaces, actions: Actions | None = None) -> None:
         """`actions` runs actions on nodes; None for a read-only page."""
         self.changes = view.changes
+        self.with_directory = view.with_directory
         self._view = view
         self._clients = Clients(self._view)
         self.blocks = Blocks(self._view, self._clients)
@@ -53,12 +52,12 @@ class LiveNetwork:
     def state(self) -> bytes:
         """Returns the state that pages receive at each change as JSON, created once for all viewers."""
         if self._state[0] != self.changes.count:
-            self._state = self.changes.count, json.dumps(self._snapshot()).encode()
+            self._state = self.changes.count, json.dumps(self.with_directory(self._snapshot())).encode()
         return self._state[1]
 
     def _snapshot(self) -> dict[str, Any]:
         view, rules, groups = self._view, self._rules.current, self._groups.current
-        about, statuses, unseen = view.about, view.statuses, view.unseen_validators
+        about, statuses, unseen, labels = view.about, view.statuses, view.unseen_validators, view.labels
         validators = unseen + sum(status.role == "validator" for status in statuses)
         contracts = {address: contract.name for address, (contract, _) in network_contracts(about).items()}
         is_readable = self.blocks.error is None and any(status.ready for status in statuses)  # else the banner says why
@@ -72,19 +71,18 @@ class LiveNetwork:
             "idle_period": view.idle_period,
             "final": self.blocks.final,
             "names": view.account_names,
-            "labels": view.labels,
+            "labels": labels,
             "others": [_other(each) for each in view.members if all(each.name != own.name for own in statuses)],
             "contracts": contracts,
             "versions": [[one_line(str(each)), names] for each, names in nodes_by_software(statuses).items()],
             "votes": self._votes.current,
             "decisions": open_decisions(view, self._decisions.current, self._votes.current, rules),
-            "option": directory_option(view.nodes.directory.path) if isinstance(view.nodes, OpenNetwork) else "",
             "rules": rules and rules_summary(rules, contracts),
             "private": groups and groups.to_json(),
             "errors": {"rules": self._rules.error, "private": self._groups.error} if is_readable else {},
             "under_way": self.actions.under_way if self.actions else None,
             "lately": view.incidents.to_json(),
-            "nodes": [] if view.trouble else [_node(status, statuses) for status in statuses],
+            "nodes": [] if view.trouble else [_node(status, statuses, labels) for status in statuses],
         }
 
     def _health(self) -> HealthSummary:
@@ -134,9 +132,9 @@ class _StandardError:
         pass
 
 
-def _node(status: NodeStatus, all_of_them: Sequence[NodeStatus]) -> dict[str, Any]:
+def _node(status: NodeStatus, all_of_them: Sequence[NodeStatus], labels: Mapping[str, str]) -> dict[str, Any]:
     highest = max((each.block or 0 for each in all_of_them), default=0)
-    figures = status.figures
+    figures, label = status.figures, labels.get(status.name, status.name)
     return {
         "name": status.name,
         "role": status.role,
@@ -160,6 +158,7 @@ def _node(status: NodeStatus, all_of_them: Sequence[NodeStatus]) -> dict[str, An
         "faults": fault_words(status.faults) or None,
         "error": status.error and one_line(status.error),
         "trouble": status.trouble and one_line(status.trouble),
+        "commands": [f"quorumkit logs -f {label}", f"quorumkit console {label}", f"quorumkit node restart {label}"],
     }
 
 

@@ -131,6 +131,8 @@ class Lookup:
             raise NothingFoundError("not a transaction's hash")
         if (found := await self._transactions.describe(name)) is None:
             raise NothingFoundError("no node knows this transaction" + self._unasked())
+        if "status" in found:  # the node's reason; the other texts may be a contract's, and stay as they are
+            found["status"] = self._view.with_directory(found["status"])
         return found | {"tokens": await self._tokens.describe(log["transfer"] for log in found.get("logs", ()))}
 
     async def newest(self) -> dict[str, Any]:

@@ -108,9 +108,9 @@ class Server:
             answer, status = await handlers[kind](), 200
         except NothingFoundError as error:
             # Not an error: for any other status, browsers would write one to the console.
-            answer, status = {"error": error.message}, 200
+            answer, status = self._error(error), 200
         except QuorumkitError as error:
-            answer, status = {"error": error.message}, 502
+            answer, status = self._error(error), 502
         return _json(answer, status=status)
 
     async def _export(self, address: str, request: web.BaseRequest) -> web.StreamResponse:
@@ -131,7 +131,7 @@ class Server:
                         await response.write(part)
             except (QuorumkitError, OSError) as error:
                 if not response.prepared:
-                    return _text(502, str(error))
+                    return _text(502, self._watching.with_directory(str(error)))
                 self.guard.drop(request.protocol)
         return response
 
@@ -146,9 +146,13 @@ class Server:
             return _json({"error": "unknown action"}, status=404)
         try:
             confirmed = request.query.get("confirmed") == "yes"
-            return _json(await actions.do(cast("Action", match[1]), match[2], confirmed=confirmed))
+            outcome = await actions.do(cast("Action", match[1]), match[2], confirmed=confirmed)
         except QuorumkitError as error:
-            return _json({"error": error.message})
+            return _json(self._error(error))
+        return _json(self._watching.with_directory(outcome))
+
+    def _error(self, error: QuorumkitError) -> dict[str, Any]:
+        return {"error": self._watching.with_directory(error.message)}
 
     async def _stream(self, request: web.BaseRequest) -> web.StreamResponse:
         if self._viewers >= MAX_VIEWERS:

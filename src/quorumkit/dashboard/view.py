@@ -15,11 +15,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 from quorumkit.dashboard.changes import ChangeCounter
 from quorumkit.dashboard.health import IncidentLog
 from quorumkit.errors import NotRunningError, QuorumkitError, RpcError
+from quorumkit.model.advice import with_directory
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import NO_ACCOUNT, Member
@@ -30,7 +32,7 @@ from quorumkit.operations.governance.voting import Decision
 from quorumkit.operations.membership.decisions import list_decisions
 from quorumkit.operations.network import statuses_of, watch_statuses
 from quorumkit.platforms.handle import Nodes
-from quorumkit.platforms.nodes import open_nodes
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.platforms.remote import UrlNodes, port_of
 from quorumkit.platforms.reservations import read_reservations
 
@@ -123,6 +125,17 @@ class View(ABC):
     def unseen_validators(self) -> int:
         """Number of the chain's validators that are not in view."""
         return max(0, self._chain_validators - sum(status.role == "validator" for status in self.statuses))
+
+    def with_directory(self, value: Any) -> Any:
+        """Completes the commands in all texts of a JSON value. The directory is a placeholder if the nodes are known
+        by their URLs."""
+        if isinstance(value, Mapping):
+            return {key: self.with_directory(each) for key, each in value.items()}
+        if isinstance(value, list | tuple):
+            return [*map(self.with_directory, value)]
+        if isinstance(value, str) and "quorumkit " in value:
+            return with_directory(value, self.nodes.directory.path if isinstance(self.nodes, OpenNetwork) else None)
+        return value
 
     def node_called(self, text: str) -> str | None:
         """Returns the name of the node that has this name, member's name or TM public key."""

@@ -39,7 +39,7 @@ def open_decisions(
     """Returns the open decisions. Without the operator's list of `decisions`, these are the votes that the chain shows
     to everybody, and it is not known whose turn it is."""
     if decisions is not None:
-        return [decision.to_json() for decision in decisions]
+        return [each.to_json() | {"command": f"quorumkit votes approve {each.id}"} for each in decisions]
     labels, names = view.labels, view.account_names
 
     def label(account: str) -> str:

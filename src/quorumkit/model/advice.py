@@ -39,19 +39,16 @@ def quoted(path: Path) -> str:
     return shlex.quote(str(path.absolute()))
 
 
-def directory_option(path: Path) -> str:
-    return f" -d {quoted(path)}"
-
-
-def with_directory(text: str, path: Path) -> str:
-    """Adds a network's directory to each command of a text that takes one and names none."""
+def with_directory(text: str, path: Path | None) -> str:
+    """Adds a network's directory to each command of a text that takes one and names none. If the directory is not
+    known, the commands get a placeholder for it."""
 
     def complete(match: re.Match[str]) -> str:
         command = match[0]
         starts = tuple(f"quorumkit {each} " for each in WITHOUT_DIRECTORY)
         if f"{command} ".startswith(starts) or _HAS_DIRECTORY.search(command):
             return command
-        return _END_OF_OPTIONS.sub(lambda _: directory_option(path), command, count=1)
+        return _END_OF_OPTIONS.sub(lambda _: f" -d {quoted(path) if path else 'DIRECTORY'}", command, count=1)
 
     return COMMAND.sub(complete, text)
 

@@ -177,3 +177,4 @@ async def test_decision_that_waits_for_the_operator_is_in_the_banner(fixture: Fi
         state = json.loads(watching.state())
         assert state["wellbeing"]["reasons"][0]["text"] == "A decision waits for you: make node4 a validator"
         assert [(each["id"], each["waits_for"]) for each in state["decisions"]] == [("add-node4", ["node1", "node3"])]
+        assert state["decisions"][0]["command"] == f"quorumkit votes approve add-node4 -d {fixture.directory.path}"

@@ -203,11 +203,11 @@ async def test_transaction_in_one_nodes_pool_is_found_with_the_nonce_that_it_wai
 
 async def test_dropped_transaction_has_the_reason_of_the_node_that_accepted_it(fixture: Fixture) -> None:
     fixture.chain.answers["quorumkit_transactionStatus"] = {"state": "pending"}
-    dropped = {"state": "dropped", "since": 1000, "reason": "its sender lacks the role send"}
+    dropped = {"state": "dropped", "since": 1000, "reason": "give its sender a role: quorumkit permissions grant 0xaa"}
     fixture.own_chain("node3").answers["quorumkit_transactionStatus"] = dropped
     async with fixture.watching() as watching:
         status = (await watching.lookup.transaction(hash_of(7, "d")))["status"]
-        assert (status["state"], status["reason"]) == ("dropped", dropped["reason"])
+        assert (status["state"], status["reason"]) == ("dropped", f"{dropped['reason']} -d {fixture.directory.path}")
 
 
 ABI = [

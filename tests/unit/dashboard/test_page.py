@@ -41,6 +41,11 @@ def test_all_referenced_files_exist() -> None:
         assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", text.replace("/^http:\\/\\//", "")), path
 
 
+def test_page_builds_no_commands() -> None:
+    """They come from the server, which adds the network's directory."""
+    assert [path for path, file in page_files().items() if re.search(rb"quorumkit [a-z$]", file.content)] == []
+
+
 def test_page_never_turns_text_into_markup() -> None:
     for path, file in page_files().items():
         if path.endswith(".js"):

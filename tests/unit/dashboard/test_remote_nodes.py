@@ -73,6 +73,7 @@ async def test_network_is_discovered_from_the_node_programs(monkeypatch: pytest.
                 await server.listen("127.0.0.1", port)
                 stack.push_async_callback(server.close)
             await until(lambda: sum(status.ready for status in nodes.statuses) == 3)
+            assert shown()["nodes"][0]["commands"][0] == "quorumkit logs -f node1 -d DIRECTORY"
             assert shown()["network"] == {
                 "name": SPEC.name,
                 "chain_id": SPEC.chain_id,

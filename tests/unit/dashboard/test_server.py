@@ -7,6 +7,7 @@ import contextlib
 import json
 from collections.abc import AsyncIterator, Callable
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp import ClientResponse, ClientSession
@@ -14,8 +15,12 @@ from aiohttp import ClientResponse, ClientSession
 from quorumkit.dashboard import server
 from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.dashboard.server import Server
+from quorumkit.errors import NodeError
+from quorumkit.model.advice import COMMAND
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.problems import Problem
 from support.dashboard import Fixture
+from support.pasting import parameters_of
 from support.waiting import until
 
 pytestmark = pytest.mark.virtual_time
@@ -62,6 +67,22 @@ async def wait_for(answer: ClientResponse, check: Callable[[str, Any], bool]) ->
         if check(name, value):
             return value
     raise AssertionError("the stream ended")
+
+
+async def test_commands_on_the_page_reach_the_network_when_pasted(fixture: Fixture) -> None:
+    remedy = "run `quorumkit node repair node2 chain`"
+    fixture.platform.problems["node2"] = [Problem("store_damaged", "its chain is damaged", remedy)]
+    async with serving(fixture) as served:
+        async with served.get("/live") as answer:
+            state = await wait_for(answer, lambda name, _: name == "state")
+        served.watching.lookup.find = AsyncMock(side_effect=NodeError("it is behind; see `quorumkit status`"))
+        async with served.get("/api/find/1") as answer:
+            error = (await answer.json())["error"]
+    texts = [state["wellbeing"]["reasons"][0]["text"], error, *state["nodes"][0]["commands"]]
+    for text in texts:
+        (command,) = COMMAND.findall(text)
+        assert command.endswith(f" -d {fixture.directory.path}")
+        assert parameters_of(command)
 
 
 async def test_content_security_policy_allows_only_the_page_itself(fixture: Fixture) -> None:

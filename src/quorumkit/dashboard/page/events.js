@@ -77,7 +77,7 @@ export function pages(kind, address, none, render) {
 
 const eventTable = ({ rows, tokens }) => [
   table("The contract's events", COLUMNS, el("tbody", {}, rows.map((row) => line(row, tokens)))),
-  rows.some((row) => !row.event) && el("p", { class: "note" }, "To decode all events, load the contract's ABI: quorumkit dashboard --abi FILE"),
+  rows.some((row) => !row.event) && el("p", { class: "note" }, "To decode all events, start the dashboard with the contract's ABI: --abi FILE"),
 ].filter(Boolean);
 
 // Returns the section with a contract's events, and a function to call when the user leaves the page.

@@ -70,7 +70,7 @@ export function showNode(place, id) {
     const node = member(id);
     help.hidden = !state.nodes.includes(node);
     write(title, label(id));
-    write(commands, ["logs -f", "console", "node restart"].map((each) => `quorumkit ${each} ${label(id)}${state.option}`).join("\n"));
+    write(commands, help.hidden ? "" : node.commands.join("\n"));
     write(lost, node ? "" : "This node does not exist.");
     const pairs = !node ? [] : help.hidden ? other(node) : known(node);
     rows.show(pairs.filter(([, value]) => value !== null && value !== undefined), ([what]) => what);

@@ -86,7 +86,7 @@ function whole(transaction) {
       el("details", { open: !transaction.call && transaction.data_size < 500 },
         el("summary", {}, `Data, ${count(transaction.data_size, "byte")}`), raw(transaction.data)),
     to && transaction.data !== "0x" && !transaction.call &&
-      el("p", { class: "soft" }, "To decode this call, load the contract's ABI: quorumkit dashboard --abi FILE"),
+      el("p", { class: "soft" }, "To decode this call, start the dashboard with the contract's ABI: --abi FILE"),
     logs.length > 0 && el("h2", {}, count(transaction.log_count, "log")),
     logs.length > 0 && el("ol", { class: "logs" }, logs.map((each, at) => log(each, at, transaction.tokens))),
   ];

@@ -5,7 +5,7 @@ import { sentence } from "./details.js";
 import { state } from "./live.js";
 import { count } from "./format.js";
 
-function decision({ id, subject, approved, needed, declined = [], missing = [], waits_for: own = [] }) {
+function decision({ command, subject, approved, needed, declined = [], missing = [], waits_for: own = [] }) {
   const tally = [
     `${approved.length} of ${count(needed, "vote")}${approved.length ? `: ${approved.join(", ")}` : ""}`,
     declined.length > 0 && `declined: ${declined.join(", ")}`,
@@ -16,7 +16,7 @@ function decision({ id, subject, approved, needed, declined = [], missing = [], 
     el("small", {}, tally.filter(Boolean).join("; ")),
     own.length > 0 && el("p", {},
       el("span", { class: "state", "data-level": "fair" }, "waits for you"), " ",
-      el("code", {}, `quorumkit votes approve ${id}${state.option}`)));
+      el("code", {}, command)));
 }
 
 export function validators() {
