@@ -246,6 +246,20 @@ def test_missing_api_key_gets_a_placeholder(with_spec, capsys: Capture) -> None:
     assert ("?key=YOUR_API_KEY" in out, "pass --api-key" in err) == (True, True)
 
 
+@pytest.mark.parametrize(
+    ("fields", "url"),
+    [
+        ({"transaction_manager": None}, "http://127.0.0.1:10001"),
+        ({"transaction_manager": {}}, "http://127.0.0.1:10001/ordered"),
+        ({"transaction_manager": {}, "rpc": {"api_keys": True}}, "http://127.0.0.1:10001/ordered?key=YOUR_API_KEY"),
+    ],
+)
+def test_ponder_gets_a_partys_logs_in_order(with_spec, capsys: Capture, fields, url) -> None:
+    with_spec(**fields)
+    assert f"id: 1337, rpc: '{url}'" in printed(capsys, "--tool", "ponder")[0]
+    assert "/ordered" not in printed(capsys, "--tool", "viem")[0]
+
+
 def test_private_url_has_the_chain_id_of_its_parties(with_spec, capsys: Capture) -> None:
     network = with_spec(transaction_manager={}, rpc={"api_keys": True})
     node = FakeRpc(quorumkit_privateGroup=lambda parties: {"chainId": "0xabc", "names": ["node1", *parties]})

@@ -65,10 +65,13 @@ class Connection:
     group_url: str | None = None
     """Private URL that follows the parties when they change; `url` is always for the parties that it names."""
     group_ws_url: str | None = None
+    ordered_url: str | None = None
+    """URL for indexers, which numbers a block's public and private logs in order; None if `url` does that."""
 
     def with_query(self, query: str) -> Connection:
         """Returns the connection with a query in all its URLs."""
-        urls: dict[str, Any] = {name: getattr(self, name) for name in ("url", "ws_url", "group_url", "group_ws_url")}
+        names = ("url", "ws_url", "group_url", "group_ws_url", "ordered_url")
+        urls: dict[str, Any] = {name: getattr(self, name) for name in names}
         return replace(self, **{name: url and url + query for name, url in urls.items()})
 
 
@@ -112,6 +115,7 @@ def _values(to: Connection) -> Mapping[str, str]:
         "chain_id": str(to.chain_id),
         "hex_chain_id": hex(to.chain_id),
         "url": to.url,
+        "indexer_url": to.ordered_url or to.url,
         "shell_url": shlex.quote(to.url),
         "value": "0" if to.parties else "1",  # private transactions cannot send ether
         "confirmations": str(to.confirmations),
@@ -255,7 +259,7 @@ public class Connect {
 """,
     "ponder": """\
 // an entry for `chains` in ponder.config.ts
-$key_of_name: { id: $chain_id, rpc: '$url', pollingInterval: 500 },
+$key_of_name: { id: $chain_id, rpc: '$indexer_url', pollingInterval: 500 },
 """,
     "firefly": """\
 # settings for FireFly's evmconnect, for $name (chain id $chain_id)
@@ -333,6 +337,8 @@ async def how_to_connect(
     )
     if private_for is not None:
         connection = await _private_connection(network, status, connection, private_for)
+    elif _has_private_urls(network.spec):
+        connection = replace(connection, ordered_url=connection.url.rstrip("/") + "/ordered")
     if network.spec.rpc.api_keys:
         connection = connection.with_query("?key=" + quote(api_key or NO_API_KEY, safe=""))
     return Connecting(status, connection, tunnel, by_gateway=gateway is not None, key=keys.get(status.name))
@@ -356,6 +362,11 @@ def _unknown_key(network: OpenNetwork, name: str, holders: Sequence[str]) -> Usa
         f"{name} does not know the API key from --api-key or QUORUMKIT_API_KEY",
         hint=f"it is a key of {', '.join(holders)}: use --node {holders[0]}, or {add}" if holders else add,
     )
+
+
+def _has_private_urls(spec: NetworkSpec) -> bool:
+    support = spec.engine_profile.private_transactions
+    return spec.transaction_manager is not None and support is not None and support.rpc_server
 
 
 def private_path(spec: NetworkSpec, parties: Sequence[str]) -> str:
