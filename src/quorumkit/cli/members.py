@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
@@ -18,7 +19,7 @@ from quorumkit.cli.options import (
     nodes_argument,
     nodes_option,
 )
-from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
+from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, print_table, warn
 from quorumkit.cli.votes import asks, confirm_final, end_hand_over, end_if_open, yes_option
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.directory import NetworkDirectory
@@ -77,7 +78,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     ]
     if not any(each.member for each in found):
         columns, *rows = ([row[0], *row[2:]] for row in (columns, *rows))
-    else:  # members dial each other by their documents, so only --json has the long URLs
+    elif is_terminal(sys.stdout):  # named members need not type the long URLs, but scripts may read them
         columns, *rows = (row[:-1] for row in (columns, *rows))
     print_table(columns, rows)
 

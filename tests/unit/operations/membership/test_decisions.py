@@ -214,6 +214,7 @@ def test_only_validator_adds_a_second_one_by_name_once_it_is_in_sync(create):
     assert "insurer  0x" in world.run("node1", "validators")
     listed = world.run("node1", "members list --json")["members"]
     assert [(each["member"], each["own"], each["role"]) for each in listed][1] == ("insurer", False, "validator")
+    assert world.run("node1", "members list").splitlines()[2].split()[-1] == listed[1]["enode"], "scripts read it"
 
 
 def test_final_decision_is_confirmed_on_a_terminal(create, monkeypatch):
