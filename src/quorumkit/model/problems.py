@@ -59,7 +59,7 @@ OF_THE_NODE: Mapping[str, Kind] = {
         "node [restarts it](nodes.md#restarts-and-logs) alone. Without the JSON-RPC server the node is `syncing`"
     ),
     "store_damaged": Kind(
-        "a [probe](#duties) has found damage in a store; the remedy names the `quorumkit node repair`",
+        "a [probe](#health-checks) has found damage in a store; the remedy names the `quorumkit node repair`",
         spoils_backups=True,
         checklist="disks",
     ),

@@ -41,7 +41,7 @@ def test_messages_have_no_retired_words():
 
 def test_help_alerts_and_pages_have_no_retired_words():
     """The reference pages have all help texts and problems."""
-    patterns = ("docs/reference/cli.md", "docs/reference/spec.md", "charts/**/*.yaml", "charts/**/*.t*")
+    patterns = ("*.md", "*/README.md", "docs/**/*.md", "charts/**/*.md", "charts/**/*.yaml", "charts/**/*.t*")
     paths = [path for pattern in patterns for path in ROOT.glob(pattern)]
     texts = {path: path.read_text(encoding="utf-8") for path in paths}
     for script in (PACKAGE / "dashboard/page").glob("*.js"):
