@@ -8,6 +8,7 @@ import pytest
 
 from quorumkit.engines.bft.keys import SIGNED
 from support.networks import eventually, quorumkit
+from support.pasting import run_pasted
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
@@ -94,7 +95,7 @@ def test_node_with_a_damaged_database_runs_again_after_the_advice_is_followed(ne
     network.down()
     shutil.rmtree(network.node(2) / deleted)
     error = quorumkit("up", network.path).err
-    advice = f"node repair node2 {store}"
-    assert f"`quorumkit {advice}`" in error and "created with" not in error, error
-    network.on_node(advice)
+    advice = f"quorumkit node repair node2 {store} -d {network.path}"
+    assert f"`{advice}`" in error and "created with" not in error, error
+    assert (repaired := run_pasted(advice)).code == 0, repaired.err
     network.up("--verify")

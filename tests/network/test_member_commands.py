@@ -5,16 +5,20 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from quorumkit.model.advice import COMMAND, with_directory
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.model.values import load_yaml
 from support.commands import Result
+from support.messages import messages
 from support.networks import RunningNetwork, destroy, eventually, quorumkit
+from support.pasting import run_pasted
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]
 
@@ -68,6 +72,23 @@ def approve(member: RunningNetwork, start: str) -> None:
     assert answered.code in (0, 3), answered.err
 
 
+READS = re.compile(
+    r"quorumkit (status|check|doctor|logs( NODE| VALUE)?|members( invitations)?|validators|votes|[a-z-]+ list|connect)"
+)
+"""Commands in messages that change nothing."""
+TAKES_DRY_RUN = re.compile(r"quorumkit (upgrade|(validators add|members (allow|deny|expel)) [A-Z]+)")
+
+
+def assert_advice_runs(member: RunningNetwork, other: str) -> None:
+    """Runs those commands of all messages that change nothing, and others with --dry-run, as a member pastes them."""
+    found = {command for _, text in messages("quorumkit [a-z]") for command in COMMAND.findall(text)}
+    reads = {re.sub("[A-Z]+", member.path.name, each) for each in found if READS.fullmatch(each)}
+    dry_runs = {re.sub("[A-Z]+", other, each) + " --dry-run" for each in found if TAKES_DRY_RUN.fullmatch(each)}
+    assert {"quorumkit doctor", "quorumkit private list", "quorumkit upgrade --dry-run"} <= reads | dry_runs
+    results = {each: run_pasted(with_directory(each, member.path)) for each in sorted(reads | dry_runs)}
+    assert {command: result for command, result in results.items() if result.code} == {}
+
+
 def test_member_checks_uses_names_and_denies_a_node(place: Callable[[str], Path]) -> None:
     bank, insurer = RunningNetwork(place("bank")), RunningNetwork(place("insurer"))
     started = found(bank.path, transaction_manager={"always_for": ["insurer"], "auto_approve": ["bank"]})
@@ -82,6 +103,7 @@ def test_member_checks_uses_names_and_denies_a_node(place: Callable[[str], Path]
     (contract,) = bank.on_node("private list", "--json").json["contracts"]
     assert [party["alias"] for party in contract["parties"]] == ["bank", "insurer"]
     assert insurer.run("connect", "--private-for", "bank", "--json").json["url"].endswith("/private/bank")
+    assert_advice_runs(bank, "insurer")
 
     assert bank.on_node("members deny insurer", "--json").json["changed"]
     eventually(lambda: own_status(insurer)["peers"] == 0, "the denied node has no peer", pause=1)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shlex
 import shutil
 import sqlite3
 import subprocess
@@ -29,8 +28,8 @@ from support import cells
 from support.commands import COMMAND
 from support.members import own_status, send
 from support.networks import RunningNetwork, eventually, processes_of, quorumkit
+from support.pasting import run_pasted
 
-NETWORK_VARIABLES = ("QUORUMKIT_NETWORK", "QUORUMKIT_NODE_DIR")
 NODE = "nodes/node2"
 HISTORY = "0x0000F90827F1C53a10cb7A02335B175320002935"  # each block changes one of its slots (EIP-2935)
 
@@ -200,7 +199,8 @@ class Bench:
         replaces_folder = repair and "payloads" not in remedy
         case = remedy if remedy == "backup" else (remedy, Path(row.kind).parent, row.state) if replaces_folder else row
         if case not in self.followed:
-            left = self.resumed((paste_and_run(repair[1]) if repair else self.follow(remedy, row)) or self.complaint())
+            failure = failure_of(run_pasted(repair[1])) if repair else self.follow(remedy, row)
+            left = self.resumed(failure or self.complaint())
             assert not left, f"{complaint} => after `{remedy}`: {left}"
             self.assert_works(has_all_payloads="payloads" not in remedy)
             self.followed.add(case)
@@ -304,14 +304,6 @@ def kill(directory):
 
     while found := processes_of(directory):
         eventually(lambda: all([*map(has_ended, found)]), "the processes have ended")
-
-
-def paste_and_run(command):
-    """Runs a printed command in another directory, and without the variables that name a network."""
-    environment = {name: value for name, value in os.environ.items() if name not in NETWORK_VARIABLES}
-    words = [*COMMAND, *shlex.split(command)[1:]]
-    done = subprocess.run(words, cwd="/", env=environment, capture_output=True, text=True, check=False)
-    return done.stderr if done.returncode else ""
 
 
 def content_of(path):

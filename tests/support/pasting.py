@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import shlex
+import subprocess
 import tempfile
 from pathlib import Path
 from unittest import mock
@@ -14,6 +15,7 @@ import click
 
 from quorumkit.cli.main import cli
 from quorumkit.model.advice import COMMAND, WITHOUT_DIRECTORY, with_directory
+from support import commands as installed
 
 PLACEHOLDER = re.compile(r"[A-Z_]+|…")
 """A word that the reader must replace, such as FILE."""
@@ -45,6 +47,14 @@ def parameters_of(command: str) -> dict[str, object]:
     ):
         cli.main(shlex.split(command.partition(" > ")[0])[1:], prog_name="quorumkit", standalone_mode=False)
     return found
+
+
+def run_pasted(command: str) -> installed.Result:
+    """Runs a printed command in a shell, in another directory and without Quorumkit's variables."""
+    script = f'quorumkit() {{ {shlex.join(map(str, installed.COMMAND))} "$@"; }}; {command}'
+    options = {"cwd": "/", "env": foreign_environment(), "stdin": subprocess.DEVNULL}
+    done = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False, **options)
+    return installed.Result(done.returncode, done.stdout, done.stderr)
 
 
 def paste(text: str) -> list[str]:
