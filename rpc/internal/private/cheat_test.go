@@ -30,7 +30,8 @@ import (
 // The cheat knows all addresses and all transactions that are about to be sent, but only its own groups' secrets.
 type cheat struct {
 	*life
-	party string
+	party       string
+	isPlausible bool // a record has several parts, so it would hardly ever be right in all of them by chance
 }
 
 // madeUp is a key of no member. Every cheat can sign with it.
@@ -39,6 +40,7 @@ const madeUp = "Z"
 func (c cheat) node() *Node { return c.nodes[c.party] }
 
 func (c cheat) act() {
+	c.isPlausible = c.IntN(4) == 0
 	oneOf(c.consortium, []func(){
 		c.sendRecord, c.sendRecord, c.sendRecord, c.sendRecord, c.sendPayload, c.sendPayload, c.sendPayload, c.sendPayload,
 		c.withholdWrite, c.repeatTransaction, c.publishKeptRecord, c.sendDigest, c.sendStatement, c.deliverLate,
@@ -47,6 +49,9 @@ func (c cheat) act() {
 
 // vary replaces up to two fields of the message that a pointer points to.
 func (c cheat) vary(message any) {
+	if c.isPlausible {
+		return
+	}
 	for range oneOf(c.consortium, []int{0, 0, 1, 1, 2}) {
 		c.drawOneField(reflect.ValueOf(message).Elem())
 	}
@@ -210,6 +215,7 @@ func (c cheat) anyProposal() *wire.Proposal {
 		p.Group = wire.PartiesHash(p.Before)
 	}
 	c.vary(p)
+	p.IsExtension = p.IsExtension && len(p.Contracts) > 0 && len(p.Add) > 0 // it has no encoding otherwise
 	return p
 }
 

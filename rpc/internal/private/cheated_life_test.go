@@ -24,7 +24,7 @@ import (
 
 // A generated life of A, B and C with one or two cheats. It checks the promises of docs/explanation/private-finality.md:
 //
-//  1. No answer of an honest node changes, and no incident is reported.
+//  1. No answer of an honest node changes, no incident is reported, and no node loses a contract without its operator's approval.
 //  2. Honest parties agree.
 //  3. Groups without a cheat that read no group with one take every write, and never wait for a cheat.
 //  4. A rebuilt node answers like one that never stopped.
@@ -66,7 +66,8 @@ type life struct {
 	isExpelled bool
 	groups     [][]string // the first parties of each contract
 	publicBox  common.Address
-	firstBlock uint64 // after the contracts' creation
+	mayLeave   map[string][]common.Address // the contracts from which each operator has agreed to be removed
+	firstBlock uint64                      // after the contracts' creation
 
 	nextStored  *types.Transaction // signed for /storeraw and not sent yet, or sent on a chain that was lost
 	undisturbed []common.Hash      // writes to the undisturbed contracts since the last block that was checked
@@ -80,13 +81,14 @@ type life struct {
 
 func newLife(t *testing.T, seed uint64) *life {
 	l := &life{groups: [][]string{ab, abc, allParties, abd, {"B", "C"}, {"C", "D"}}, names: [][]byte{{}}, hashes: []common.Hash{{1}}}
+	l.mayLeave = map[string][]common.Address{}
 	cheating := []string{"D", "E"}[:1+seed%2]
 	if len(cheating) > 1 {
 		l.groups = append(l.groups, []string{"A", "C", "D", "E"})
 	}
 	l.consortium = newConsortium(newNetwork(t, slices.Concat(honestParties, cheating)...).upgrade(), seed)
 	for _, party := range cheating {
-		l.cheats = append(l.cheats, cheat{l, party})
+		l.cheats = append(l.cheats, cheat{life: l, party: party})
 	}
 	l.publicBox = crypto.CreateAddress(l.account(1), 0)
 	l.public(1, nil, box)
@@ -156,6 +158,7 @@ func (l *life) honestStep() {
 			request = removing(request.Add[0], contract)
 		}
 		if plan, err := x.PlanChange(l.Context(), request); err == nil && wire.Overlaps(wire.Without(parties, request.Remove...), honestParties) {
+			l.noteApproval(party, request)
 			l.try(party, nil, plan.Data, nil)
 		}
 	case action < 80:
@@ -164,6 +167,12 @@ func (l *life) honestStep() {
 		l.voteToVoid()
 	default:
 		l.exchange()
+	}
+}
+
+func (l *life) noteApproval(party string, request wire.ChangeRequest) {
+	if slices.Contains(request.Remove, party) || request.Replace[party] != "" {
+		l.mayLeave[party] = append(l.mayLeave[party], request.Contracts...)
 	}
 }
 
@@ -212,6 +221,7 @@ func (l *life) answerChanges(approves bool) {
 			case change.IsNotice:
 				x.AnswerNotice(l.Context(), change.Address, false)
 			case approves && !change.HasApproved && wire.Overlaps(x.ProposalAt(&change.Address).After(), honestParties):
+				l.noteApproval(party, change.ChangeRequest)
 				l.try(party, &change.Address, statedb.ExtensionVote(true), nil)
 			}
 		}
@@ -357,6 +367,9 @@ func (l *life) observe(block uint64) (refusals int) {
 		x := l.nodes[party]
 		for _, contract := range l.contracts {
 			refusals += l.observeContract(party, contract, whole)
+			if parties, isKnown := x.Contract(contract); isKnown && !slices.Contains(parties, party) && !slices.Contains(l.mayLeave[party], contract) {
+				l.Errorf("%s has lost %v to %q without its consent", party, contract, parties)
+			}
 		}
 		for _, tx := range whole.Transactions() {
 			if hash := tx.Hash(); x.Judge(block, ledger.Scope{Transaction: &hash}) != nil {

@@ -228,6 +228,9 @@ func (api *API) votePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
 			return nil, err
 		}
 		i := slices.IndexFunc(known, func(change changes.PartyChange) bool { return change.Address == address })
+		if i < 0 && !*approves { // earlier releases took an objection under the address that the other parties have
+			i = slices.IndexFunc(known, func(change changes.PartyChange) bool { return change.IsNotice && change.Proposed == address })
+		}
 		if i < 0 {
 			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "%v is no party change that this node knows", address)
 		}
@@ -236,7 +239,7 @@ func (api *API) votePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
 			!*approves && change.State == ledger.ChangeDeclined:
 			return nil, nil
 		case change.IsNotice, !*approves && change.WasAbsent && change.State == ledger.ChangeDone:
-			if hash, err := api.AnswerNotice(ctx, address, *approves); hash != nil || err != nil {
+			if hash, err := api.AnswerNotice(ctx, change.Address, *approves); hash != nil || err != nil {
 				return hash, err
 			}
 		case change.State != ledger.ChangeOpen:

@@ -51,7 +51,7 @@ func (k *Keeper) DescribeHolds() []Hold {
 			approvers := k.Registry.Approvers(offer.Motion)
 			described.ID, described.Count, described.CanVoid = offer.ID, offer.Count, offer.first.Cause != statedb.CauseVote
 			described.Approved, described.Missing = wire.OrEmpty(approvers), wire.Without(offer.Voters(), approvers...)
-			described.HasApproved, described.OtherGroups = wire.Overlaps(approvers, own), len(offer.castWith(offers))-1
+			described.HasApproved, described.OtherGroups = k.hasApproved(offer), len(offer.castWith(offers))-1
 			// A vote binds only those that cast it, so this node is asked even if the group has only a former key of it.
 			if len(own) > 0 && !described.HasApproved && !wire.Overlaps(described.Missing, own) {
 				described.Missing = wire.Union(described.Missing, own[:1])

@@ -60,7 +60,7 @@ type Keeper struct {
 func NewKeeper(x *ledger.Executor, settings ledger.Settings) *Keeper {
 	c := &Changes{
 		Ledger: x.Ledger, chain: x.Chain, manager: x.Manager, agreement: x.Agreement, rerun: x.Rerun, handing: make(chan struct{}, 1),
-		warned: lru.NewCache[common.Address, []Warning](maxCachedWarnings), noticed: lru.NewCache[common.Hash, *wire.Proposal](statedb.MaxNotices),
+		warned:      lru.NewCache[common.Address, []Warning](maxCachedWarnings),
 		stagingPath: filepath.Join(settings.Store, "import"), stagingSecret: settings.Secret,
 	}
 	k := &Keeper{
@@ -105,7 +105,7 @@ func (k *Keeper) Keep(ctx context.Context) {
 		if k.executor.IsSyncing() {
 			continue
 		}
-		for _, t := range k.due(slices.Concat(k.retirementTasks(), k.voteTasks(), k.ChangeTasks(), k.groupTasks())) {
+		for _, t := range k.due(slices.Concat(k.retirementTasks(), k.noticeTasks(), k.voteTasks(), k.ChangeTasks(), k.groupTasks())) {
 			running.Go(func() { k.finish(ctx, t, t.carry(ctx)) })
 		}
 	}

@@ -50,7 +50,9 @@ type PartyChange struct {
 	Initiator   common.Address `json:"-"`                // account that proposed, and may cancel
 	Recipient   common.Address `json:"-"`                // if set, the only account that votes for a new party
 
-	record common.Hash // the transaction of a notice
+	// Proposed is the address that the other parties have for a notice.
+	Proposed common.Address `json:"-"`
+	record   common.Hash    // the transaction of a notice
 }
 
 // Page selects a part of a list that is sorted by address. The zero value selects all.

@@ -16,30 +16,23 @@ import (
 )
 
 // readNotices returns the notices whose proposals have arrived, as changes of parties. It leaves out those that version 4 has
-// applied by itself, which have an account. The operator names a notice by its address, so of several with the same address only
-// one is listed, an open one if possible.
+// applied by itself, which have an account.
 func (c *Changes) readNotices(ctx context.Context, wanted func(statedb.Notice) bool) (all []PartyChange, _ error) {
-	notices := c.Registry.NoticesFor(c.manager.LastIdentity())
-	slices.SortStableFunc(notices, func(a, b statedb.Notice) int { return cmp.Compare(min(a.Answer, 1), min(b.Answer, 1)) })
-	for _, n := range notices {
-		address := n.Content().Proposal
-		if !wanted(n) || c.ProposalAt(&address) != nil || slices.ContainsFunc(all, func(listed PartyChange) bool { return listed.Address == address }) {
+	for _, n := range c.Registry.NoticesFor(c.manager.LastIdentity()) {
+		address := n.Address()
+		if !wanted(n) || c.hasAccount(n) || slices.ContainsFunc(all, func(listed PartyChange) bool { return listed.Address == address }) {
 			continue
 		}
-		p, isKnown := c.noticed.Get(n.Transaction)
-		if !isKnown {
-			var err error
-			if p, _, err = ledger.ProposalOf(ctx, c.manager, &n.Motion); err != nil {
-				return nil, err
-			} else if p == nil {
-				continue
-			}
-			c.noticed.Add(n.Transaction, p)
+		p, err := c.ProposalOfNotice(ctx, c.manager, n)
+		if err != nil {
+			return nil, err
+		} else if p == nil {
+			continue
 		}
 		change := PartyChange{
 			Address: address, ChangeRequest: p.Request(), Parties: p.Before, Proposer: n.Authors()[0], Approved: n.Signers, Missing: n.Own,
 			State:     map[uint8]string{0: ledger.ChangeOpen, wire.Acceptance: ledger.ChangeDone, wire.Objection: ledger.ChangeDeclined}[n.Answer],
-			WasAbsent: true, IsNotice: true, record: n.Transaction,
+			WasAbsent: true, IsNotice: true, Proposed: n.Content().Proposal, record: n.Transaction,
 		}
 		if n.Answer == wire.Acceptance {
 			change.Approved, change.Missing, change.HasApproved = wire.Union(n.Signers, n.Own), []string{}, true
@@ -47,6 +40,34 @@ func (c *Changes) readNotices(ctx context.Context, wanted func(statedb.Notice) b
 		all = append(all, change)
 	}
 	return all, nil
+}
+
+// hasAccount reports whether the state has a notice's change, and has applied it.
+func (c *Changes) hasAccount(n statedb.Notice) bool {
+	address := n.Content().Proposal
+	p := c.ProposalAt(&address)
+	return p != nil && p.ID(address) == n.Content().Change && c.hasEffect(n)
+}
+
+func (c *Changes) hasEffect(n statedb.Notice) bool {
+	effect, block, _ := statedb.VersionAt(c.Store.Db, statedb.Key(statedb.EffectKey, n.Content().Change[:]), math.MaxUint64)
+	return len(effect) > 0 && (n.Answer != 0 || block == n.At.Block())
+}
+
+// noticeTasks accepts the removals that version 4 has applied without asking. The node has served their results, and would not get
+// these again if it rebuilt its state without an answer on the chain.
+func (k *Keeper) noticeTasks() (tasks []task) {
+	for _, n := range k.Registry.Unanswered() {
+		if k.Changes.hasEffect(n) {
+			tasks = append(tasks, task{id: n.Transaction, what: "this node cannot confirm its removal in " + n.Transaction.String(), carry: func(ctx context.Context) error {
+				if _, err := k.publishAnswer(ctx, n, wire.Acceptance); err != nil {
+					return err
+				}
+				return k.AwaitChain(ctx, func() bool { return !slices.Contains(k.Registry.Unanswered(), n) })
+			}})
+		}
+	}
+	return tasks
 }
 
 // CheckNoNotice refuses a write to a group with an open notice. If the notice is true, the write would succeed only on this node.
@@ -62,7 +83,7 @@ func (c *Changes) CheckNoNotice(ctx context.Context, parties []string) error {
 // AnswerNotice accepts a change that has removed this node as absent, or objects to it. It returns nil if the address has no such
 // change. A change without tags takes the objection as a vote.
 func (k *Keeper) AnswerNotice(ctx context.Context, address common.Address, accepts bool) (*common.Hash, error) {
-	listed, err := k.Changes.readNotices(ctx, func(n statedb.Notice) bool { return n.Content().Proposal == address })
+	listed, err := k.Changes.readNotices(ctx, func(n statedb.Notice) bool { return n.Address() == address })
 	applied, notices := k.ProposalAt(&address), k.Registry.NoticesFor(k.manager.LastIdentity())
 	i := slices.IndexFunc(notices, func(n statedb.Notice) bool {
 		return len(listed) > 0 && n.Transaction == listed[0].record || applied != nil && applied.ID(address) == n.Content().Change
@@ -70,22 +91,24 @@ func (k *Keeper) AnswerNotice(ctx context.Context, address common.Address, accep
 	if i < 0 || err != nil {
 		return nil, err
 	}
-	n := notices[i]
-	answer := wire.Motion{Decision: *n.Content(), Parties: n.Motion.Parties}
-	answer.Decision.Kind, answer.Decision.Block, answer.Decision.Number = wire.Objection, k.Block(), uint64(n.At)
-	if accepts {
-		if err := k.checkUnusedSince(ctx, n); err != nil {
-			return nil, err
-		}
-		answer.Decision.Kind = wire.Acceptance
+	if !accepts {
+		return k.publishAnswer(ctx, notices[i], wire.Objection)
+	} else if err := k.checkUnusedSince(ctx, notices[i]); err != nil {
+		return nil, err
 	}
+	return k.publishAnswer(ctx, notices[i], wire.Acceptance)
+}
+
+func (k *Keeper) publishAnswer(ctx context.Context, n statedb.Notice, kind uint8) (*common.Hash, error) {
+	answer := wire.Motion{Decision: *n.Content(), Parties: n.Motion.Parties}
+	answer.Decision.Kind, answer.Decision.Block, answer.Decision.Number = kind, k.Block(), uint64(n.At)
 	hash, err := k.PublishAlone(ctx, &answer)
 	return &hash, err
 }
 
 // checkUnusedSince refuses to accept a removal that would change results which this node has served.
 func (k *Keeper) checkUnusedSince(ctx context.Context, n statedb.Notice) error {
-	p, _, err := ledger.ProposalOf(ctx, k.manager, &n.Motion)
+	p, err := k.ProposalOfNotice(ctx, k.manager, n)
 	if p == nil {
 		return cmp.Or(err, errors.New("the change's proposal has not arrived"))
 	}

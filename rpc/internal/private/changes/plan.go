@@ -27,10 +27,9 @@ type Changes struct {
 	chain     *evm.Chain
 	manager   *tm.Client
 	agreement *ledger.Agreement
-	rerun     func(block uint64)                      // makes the executor run a block again
-	handing   chan struct{}                           // wakes handOver
-	warned    *lru.Cache[common.Address, []Warning]   // by proposal
-	noticed   *lru.Cache[common.Hash, *wire.Proposal] // by the transaction of a notice
+	rerun     func(block uint64)                    // makes the executor run a block again
+	handing   chan struct{}                         // wakes handOver
+	warned    *lru.Cache[common.Address, []Warning] // by proposal
 
 	failingHandovers sync.Map // texts, by proposal
 

@@ -108,6 +108,12 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	return offer, nil
 }
 
+// hasApproved reports whether this node has cast a vote with its present key. A former one may be a thief's.
+func (k *Keeper) hasApproved(offer *voidOffer) bool {
+	own := k.manager.LastIdentity().Keys
+	return len(own) > 0 && slices.Contains(k.Registry.Approvers(offer.Motion), own[0])
+}
+
 // castWith returns the offers that one approval casts: this one, and the wide ones that leave out one of the same parties.
 func (o *voidOffer) castWith(all map[common.Hash]*voidOffer) []*voidOffer {
 	together := []*voidOffer{o}
@@ -182,7 +188,7 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 		cast, err := k.Ballot(group, own)
 		if err != nil {
 			return votes, err
-		} else if approves && wire.Overlaps(own, k.Registry.Approvers(offer.Motion)) || !approves && cast.Open == (statedb.Reach{}) && cast.Promised == (statedb.Reach{}) {
+		} else if approves && k.hasApproved(offer) || !approves && cast.Open == (statedb.Reach{}) && cast.Promised == (statedb.Reach{}) {
 			continue
 		}
 		// Until this vote is on the chain, one that was sent before may still get there, and end.

@@ -128,10 +128,6 @@ func (r *blockRun) runTagged(c *statedb.Candidate, k wire.TagKey, name []byte, p
 		r.reject(c, k.Group, ReasonMismatch)
 		return nil
 	}
-	if mustWait, err := r.dependsOnNotice(t); mustWait || err != nil {
-		step.Cause = statedb.CauseNotice
-		return errors.Join(err, r.wait(step))
-	}
 	t.Nonce = c.Tx.Nonce()
 	return r.execute(c, t, payload.Sender)
 }
@@ -206,25 +202,27 @@ func (r *blockRun) wait(step statedb.Waiting) error {
 var errNeedsHeld = errors.New("the transaction reads a group that is paused")
 
 // execute runs a transaction. It waits instead if it reads a group with more parties that is held, or a contract whose change of
-// parties waits.
+// parties waits, or if its result depends on an open notice.
 func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender string) error {
 	group, before := wire.PartiesHash(t.Parties), r.State.Changes
+	notices, err := r.openNotices(c, t)
 	r.machine.Check = nil
-	if wider, isHeld := r.held.First(r.block.Number(), t.Parties); isHeld || len(r.changing) > 0 {
+	if wider, isHeld := r.held.First(r.block.Number(), t.Parties); isHeld || len(r.changing)+len(notices) > 0 {
 		before = maps.Clone(before)
-		r.machine.Check = func(g *evm.Overlay) error { return r.checkReads(g, wider) }
+		r.machine.Check = func(g *evm.Overlay) error { return cmp.Or(r.checkReads(g, wider), r.checkReadsForNotice(g, notices)) }
 	}
 	r.machine.Tracer = r.tracers[c.Tx.Hash()]
 	delete(r.tracers, c.Tx.Hash())
 	ran := statedb.Placed{Transaction: *t, Sender: sender, Marker: c.Tx.Hash(), Index: c.Index}
 	var receipt *wire.Receipt
-	err := r.checkChanging(t, t.To)
-	if err == nil {
+	if err = cmp.Or(err, r.checkSignedForNotice(t, notices), r.checkChanging(t, t.To)); err == nil {
 		receipt, err = r.machine.Transaction(r.ctx, r.Results, ran)
 	}
-	if err == errNeedsHeld {
+	if err == errNeedsHeld || err == errNeedsAnswer {
 		step := c.Step(group)
-		r.State.Changes, step.Cause = before, statedb.CauseGroup
+		if r.State.Changes, step.Cause = before, statedb.CauseGroup; err == errNeedsAnswer {
+			step.Cause = statedb.CauseNotice
+		}
 		return r.wait(step)
 	} else if err != nil {
 		return err

@@ -80,31 +80,45 @@ func (x *Executor) undoFor(d *wire.Decided, block uint64) error {
 
 // lastUndecided returns the last block up to a given one whose results depend on no later decision. A vote, for instance, decides
 // about earlier blocks, so these have to run again if the vote is lost with its chain.
-func (x *Executor) lastUndecided(block uint64) (uint64, error) {
+func (x *Executor) lastUndecided(kept uint64) (uint64, error) {
+	// If a vote of this node is lost, the one that it has replaced or withdrawn is open again, and its steps have to wait.
+	block, hasLostVote := kept, map[common.Hash]bool{}
 	err := statedb.EachBackward(x.Store.Db, statedb.Key(statedb.DecisionKey), statedb.UpperBound(statedb.Key(statedb.DecisionKey)), func(_, value []byte) (bool, error) {
 		var d wire.Decided
-		if err := rlp.DecodeBytes(value, &d); err != nil || d.At.Block() <= block {
+		if err := rlp.DecodeBytes(value, &d); err != nil {
 			return false, err
 		}
-		var first uint64
-		switch content := d.Content(); content.Kind {
-		case wire.Checkpoint:
-			first = content.Block
-		case wire.VoidVote:
-			first = content.Span.First.Block()
-		case wire.Acceptance, wire.Objection:
-			first = wire.Position(content.Number).Block()
-		case wire.HandedOver:
-			if change, ok := x.Registry.Change(content.Change); ok {
-				first = change.At.Block()
-			}
+		vote, _ := x.Registry.WouldCount(&d)
+		group, isOwnVote := wire.PartiesHash(vote.Motion.Parties), d.Content().Kind == wire.VoidVote && d.IsOwn()
+		isOpenAgain := isOwnVote && hasLostVote[group]
+		if isOwnVote && d.At.Block() > kept {
+			hasLostVote[group] = true
+		} else if isOwnVote && vote.IsOwn() { // a retired key's may be a thief's
+			delete(hasLostVote, group)
 		}
-		if first > 0 {
+		if first := x.firstDecidedBlock(d.Content()); first > 0 && (d.At.Block() > block || isOpenAgain) {
 			block = min(block, first-1)
 		}
-		return true, nil
+		return d.At.Block() > block || len(hasLostVote) > 0, nil
 	})
 	return block, err
+}
+
+// firstDecidedBlock returns the first of the earlier blocks that a decision is about, or 0.
+func (x *Executor) firstDecidedBlock(d *wire.Decision) uint64 {
+	switch d.Kind {
+	case wire.Checkpoint:
+		return d.Block
+	case wire.VoidVote:
+		return d.Span.First.Block()
+	case wire.Acceptance, wire.Objection:
+		return wire.Position(d.Number).Block()
+	case wire.HandedOver:
+		if change, ok := x.Registry.Change(d.Change); ok {
+			return change.At.Block()
+		}
+	}
+	return 0
 }
 
 // forgetDecisions deletes the decisions after a block, as the chain has other blocks there now.

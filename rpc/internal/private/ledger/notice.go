@@ -1,12 +1,18 @@
 package ledger
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // mayConcernContracts reports whether a notice is about a group of this node, and names no more keys than a network of this size
@@ -27,17 +33,76 @@ func (x *Executor) undoForAnswer(d *wire.Decided) error {
 	return errors.Join(x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(block)), nil, pebble.NoSync), x.undoFrom(block))
 }
 
-// dependsOnNotice reports whether a transaction is signed for the chain id that its group has if an open notice is true.
-func (r *blockRun) dependsOnNotice(t *wire.Transaction) (bool, error) {
-	for _, n := range r.Registry.NoticesFor(r.manager.LastIdentity()) {
-		if t.Signed == nil || !n.IsOpenFor(t.Parties) || n.At.Block() >= r.block.Number() {
+// ProposalOfNotice returns the change of a notice, or nil if that has not arrived.
+func (l *Ledger) ProposalOfNotice(ctx context.Context, manager *tm.Client, n statedb.Notice) (*wire.Proposal, error) {
+	if p, isKnown := l.noticed.Get(n.Transaction); isKnown {
+		return p, nil
+	}
+	p, _, err := ProposalOf(ctx, manager, &n.Motion)
+	if p != nil {
+		l.noticed.Add(n.Transaction, p)
+	}
+	return p, err
+}
+
+// errNeedsAnswer ends a transaction that has another result on the other parties' nodes if an open notice is true.
+var errNeedsAnswer = errors.New("the transaction depends on the answer to a notice")
+
+// openNotices returns the unanswered notices that a transaction may depend on. One that has a result keeps it.
+func (r *blockRun) openNotices(c *statedb.Candidate, t *wire.Transaction) ([]statedb.Notice, error) {
+	open := slices.DeleteFunc(r.Registry.NoticesFor(r.manager.LastIdentity()), func(n statedb.Notice) bool {
+		return n.Answer != 0 || n.At.Block() >= r.block.Number() || !wire.IsSubset(t.Parties, n.Motion.Flagged(wire.FlagBefore))
+	})
+	if len(open) == 0 || t.Version < wire.Version4 {
+		return nil, nil
+	}
+	var before statedb.StoredBlock
+	if _, err := statedb.Load(r.State.From, statedb.Key(statedb.BlockKey, wire.Number(r.block.Number())), &before); err != nil || before.HasRun(c.Tx.Hash()) {
+		return nil, err
+	}
+	return open, nil
+}
+
+// checkSignedForNotice fails if a transaction is signed for the chain id that its group has if a notice is true.
+func (r *blockRun) checkSignedForNotice(t *wire.Transaction, open []statedb.Notice) error {
+	for _, n := range open {
+		if t.Signed == nil || !n.IsOpenFor(t.Parties) {
 			continue
 		}
 		leftBehind := statedb.GroupLeftBehind(&wire.Proposal{Before: t.Parties}, n.Content().Proposal)
 		if _, _, err := t.Signer(leftBehind.ChainID(r.machine.Config.ChainID)); err == nil {
-			present, err := r.State.Group(leftBehind.Parties)
-			return present != leftBehind, err // version 4 has applied such changes by itself
+			if present, err := r.State.Group(leftBehind.Parties); present != leftBehind || err != nil { // version 4 has applied such changes by itself
+				return cmp.Or(err, errNeedsAnswer)
+			}
 		}
 	}
-	return false, nil
+	return nil
+}
+
+// checkReadsForNotice fails if a transaction has used a contract or a chain id that a notice takes from its group. The operator
+// can answer only a notice whose change has arrived, so no other one makes a transaction wait.
+func (r *blockRun) checkReadsForNotice(g *evm.Overlay, open []statedb.Notice) error {
+	t := g.View.Tx
+	for _, n := range open {
+		group, isOwnGroup := wire.PartiesHash(n.Motion.Flagged(wire.FlagBefore)), n.IsOpenFor(t.Parties)
+		var used []common.Address
+		for address, contract := range g.View.Visible {
+			if contract != nil && contract.Parties == group {
+				used = append(used, address)
+			}
+		}
+		if !isOwnGroup && used == nil {
+			continue
+		}
+		p, err := r.ProposalOfNotice(r.ctx, r.manager, n)
+		if err != nil {
+			return err
+		} else if p == nil || isOwnGroup && t.To != nil && p.Names(*t.To) { // its sender has not taken the notice for true
+			continue
+		}
+		if slices.ContainsFunc(used, p.Names) || isOwnGroup && p.MovesGroup() && t.GroupChain && t.Signed == nil {
+			return errNeedsAnswer
+		}
+	}
+	return nil
 }

@@ -41,7 +41,8 @@ func (x *Executor) undoAfterBackup(ctx context.Context) error {
 		return fmt.Errorf("geth does not have the last block of the backup yet, %s", hash)
 	}
 	number := last.Number.Uint64()
-	if err = cmp.Or(x.promiseLostVotes(ctx, number), x.forgetServed(number)); err == nil && max(x.Head.Number, x.Head.Scanned) > number {
+	seen := max(x.Head.Number, x.Head.Scanned, x.Registry.Latest().Block()) // a decision reaches the disk before the head does
+	if err = cmp.Or(x.promiseLostVotes(ctx, number), x.forgetServed(number)); err == nil && seen > number {
 		err = x.rollBack(min(number, x.Head.Number), true)
 	}
 	if err != nil {
@@ -126,6 +127,7 @@ func (x *Executor) promiseForOldSteps(r *blockRun) error {
 func (x *Executor) promiseFrom(group common.Hash, votes statedb.Ballot, first wire.Position, last uint64) error {
 	promised := statedb.Promise{
 		Number: votes.Number + lostVotes, Span: wire.Span{First: first, Last: wire.PositionOf(last, wire.LastStep)}, IsWide: first.IsTransaction(),
+		Served: votes.Served,
 	}
 	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.PromiseKey, group[:]), promised, pebble.Sync))
 }

@@ -126,7 +126,7 @@ func (x *Executor) revisit(ctx context.Context, at uint64) error {
 	}
 	if r.List != nil {
 		return x.enforceList(r.List)
-	} else if x.Journal.IsTagsOnly.Load() && len(before.Waiting)+len(r.Waiting) == 0 && len(r.Receipts) == len(before.Receipts) {
+	} else if x.Journal.IsTagsOnly.Load() && len(before.Waiting)+len(r.Waiting) == 0 && len(r.Receipts) == len(before.Receipts) && !r.addsContract(&before) {
 		return nil // what has arrived counts no more
 	}
 	if err := errors.Join(x.noteLatePayloads(r, &before), x.noteLeftOut(r, &before)); err != nil {
@@ -138,6 +138,16 @@ func (x *Executor) revisit(ctx context.Context, at uint64) error {
 		return errors.Join(x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(at)), nil, pebble.NoSync), x.undoFrom(at))
 	}
 	return x.commit(r, x.Head, &before, false)
+}
+
+// addsContract reports whether the results have an account that a block's stored ones lack, as after a late handover without tags.
+func (r *blockRun) addsContract(before *statedb.StoredBlock) bool {
+	for changed := range r.State.Changes {
+		if _, isStored := slices.BinarySearchFunc(before.Changed, []byte(changed), bytes.Compare); changed[0] == statedb.AccountKey && !isStored {
+			return true
+		}
+	}
+	return false
 }
 
 // onlyAddsTo reports whether the results contain a block's stored ones, and add nothing that a later block could have used.

@@ -107,7 +107,9 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 	if len(entry.Groups) == 0 {
 		return nil
 	}
-	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.ServedBlockKey, wire.Number(block)), entry, pebble.NoSync))
+	// A later block is checked again if its entry is lost, as the journal then lacks its head too.
+	options := &pebble.WriteOptions{Sync: block <= x.checked}
+	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.ServedBlockKey, wire.Number(block)), entry, options))
 }
 
 func (x *Executor) stopGroup(group common.Hash, block uint64) error {

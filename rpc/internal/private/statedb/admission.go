@@ -51,7 +51,8 @@ func (r *Registry) WouldCount(d *wire.Decided) (*wire.Decided, bool) {
 }
 
 // trusted returns a decision without the signatures of this node's retired keys, unless a later key of its own has signed too. A
-// vote has that key as a further party, which is taken out here.
+// vote has that key as a further party, which is taken out here. On its own node it stays a signer, and so has a count of votes that
+// the thief of a retired key cannot disturb.
 func (r *Registry) trusted(given *wire.Decided) *wire.Decided {
 	d := *given
 	if !wire.Overlaps(d.Signers, wire.Without(d.Own, r.retired...)) {
@@ -61,7 +62,7 @@ func (r *Registry) trusted(given *wire.Decided) *wire.Decided {
 		d.Signers = wire.Without(d.Signers, d.Own...)
 	}
 	if later := d.Motion.Flagged(wire.FlagAfter); d.Content().Kind == wire.VoidVote && len(later) == 1 {
-		d.Motion.Parties, d.Signers = wire.Without(d.Motion.Parties, later...), wire.Without(d.Signers, later...)
+		d.Motion.Parties, d.Signers = wire.Without(d.Motion.Parties, later...), wire.Without(d.Signers, wire.Without(later, d.Own...)...)
 		d.Content().Flags = slices.DeleteFunc(slices.Clone(d.Content().Flags), func(flags byte) bool { return flags&wire.FlagAfter != 0 })
 	}
 	return &d

@@ -3,6 +3,7 @@ package statedb
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -25,6 +26,7 @@ type voting struct {
 	open    map[string]*wire.Decided    // by party
 	ended   map[wire.Subject]*endedVote // their approvers cannot withdraw
 	voided  []voided                    // for this node
+	own     uint64                      // number of this node's latest vote
 }
 
 // A Reach is the steps that a vote covers.
@@ -66,7 +68,9 @@ func (g *openedGroup) countVote(d *wire.Decided) {
 	}
 	for _, party := range d.Signers {
 		if vote := d.Content(); vote.Number > g.numbers[party] {
-			g.counts[party]++
+			if g.counts[party]++; d.IsOwn() {
+				g.own = max(g.own, vote.Number)
+			}
 			if g.numbers[party], g.open[party] = vote.Number, d; vote.Span == (wire.Span{}) {
 				delete(g.open, party)
 			}
@@ -78,7 +82,7 @@ func (g *openedGroup) countVote(d *wire.Decided) {
 
 // endOneVote ends a vote that has all its approvals, and reports whether there was one.
 func (g *openedGroup) endOneVote(block uint64) bool {
-	for _, party := range g.parties {
+	for _, party := range slices.AppendSeq(slices.Clone(g.parties), maps.Keys(g.open)) { // this node's later key comes last
 		d := g.open[party]
 		if d == nil {
 			continue
@@ -87,6 +91,7 @@ func (g *openedGroup) endOneVote(block uint64) bool {
 		if !wire.IsSubset(d.Motion.Voters(), approvers) {
 			continue
 		}
+		isSeenByAll := g.ended[subject] == nil || slices.Contains(g.parties, party)
 		if g.ended[subject] == nil { // otherwise a party that was not asked has joined, and gets the same result
 			g.ended[subject] = &endedVote{vote: &d.Motion, reaches: g.reachesOf(d, block)}
 		}
@@ -104,7 +109,7 @@ func (g *openedGroup) endOneVote(block uint64) bool {
 			delete(g.open, approver)
 		}
 		// A party that was not asked could hold the group again and again, so its secret must become worthless.
-		if len(d.Motion.Flagged(wire.FlagAbsent)) > 0 {
+		if len(d.Motion.Flagged(wire.FlagAbsent)) > 0 && isSeenByAll {
 			g.close(block)
 		}
 		return true
@@ -172,9 +177,10 @@ func (r *Registry) VotesFrom(group common.Hash, first wire.Position) (open, ende
 // Ballot is what a node knows about its votes in a group.
 type Ballot struct {
 	Voided   []voided
-	Open     Reach  // of this node's open vote on the chain
-	Promised Reach  // of its later ones
-	Number   uint64 // of its latest vote
+	Open     Reach         // of this node's open vote on the chain
+	Promised Reach         // of its later ones
+	Number   uint64        // of its latest vote
+	Served   wire.Position // see Promise
 }
 
 func (b Ballot) HasVoted(at wire.Position) bool { return b.Open.covers(at) || b.Promised.covers(at) }
@@ -191,9 +197,9 @@ func (r *Registry) Ballot(group common.Hash, own []string) (b Ballot) {
 	if g == nil {
 		return b
 	}
-	b.Voided = g.voided
+	b.Voided, b.Number = g.voided, g.own
 	for _, party := range own {
-		if b.Number = max(b.Number, g.numbers[party]); g.open[party] != nil && g.open[party].IsOwn() {
+		if g.open[party] != nil && g.open[party].IsOwn() {
 			b.Open = Reach{g.open[party].Content().Span, g.open[party].Content().IsWide()}
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/ethereum/go-ethereum/common"
+
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -80,4 +82,20 @@ func (r *Registry) NoticesFor(identity *tm.Identity) (all []Notice) {
 
 func (n Notice) IsOpenFor(parties []string) bool {
 	return n.Answer == 0 && slices.Equal(n.Motion.Flagged(wire.FlagBefore), parties)
+}
+
+// Address returns the name under which the operator answers a notice. It follows from the whole change, as the author could give
+// two changes the same proposal address, and so get an approval for the one that the operator has not seen.
+func (n Notice) Address() common.Address { return common.BytesToAddress(n.Content().Change[:]) }
+
+// Unanswered returns the notices without an answer, whoever has sent them.
+func (r *Registry) Unanswered() (all []Notice) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for _, d := range r.notices {
+		if id := d.Content().Change; r.answers[id] == nil && r.changes[id] == nil {
+			all = append(all, Notice{Decided: d})
+		}
+	}
+	return all
 }

@@ -1,0 +1,169 @@
+package private
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// The guard stops a group whose results differ from those that the node has served.
+
+// damageLastPayload changes the value that a node's last payload writes, and has the node run its blocks again.
+func (c *consortium) damageLastPayload(party string, data []byte) *Node {
+	c.edit(party, func(m *fakeManager) {
+		hash := string(m.arrivals[len(m.arrivals)-1])
+		damaged := *m.payloads[hash]
+		t := wire.Decode(damaged.Payload)
+		t.Data = data
+		damaged.Payload, _ = t.Encode()
+		m.payloads = maps.Clone(m.payloads)
+		m.payloads[hash], m.isCutOff = &damaged, true
+	})
+	x := c.rebuild(party)
+	c.commit(x)
+	return x
+}
+
+func (c *consortium) wantNoAlarm(nodes ...*Node) {
+	c.Helper()
+	for _, x := range nodes {
+		if found := x.Status().Incidents; len(found) > 0 {
+			c.Errorf("alarm on %v: %s", x.Manager.LastIdentity().Keys, found[0].Text)
+		}
+	}
+}
+
+func TestGuardStopsOnlyItsGroupUntilTheOperatorAcknowledges(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, ab...).upgrade(), 0)
+	a := c.nodes["A"]
+	_, shared := c.private(a, 0, nil, box, "B")
+	_, own := c.private(a, 0, nil, box)
+	c.commit(a)
+	tx := c.set(a, 0, own, 0, 80)
+	block := c.commit(a)
+	c.damageLastPayload("A", write(0, 81))
+
+	c.backUp("A") // a restart
+	a = c.nodes["A"]
+	c.commit(a)
+	incidents := a.Status().Incidents
+	if len(incidents) != 1 || incidents[0].Kind != ledger.IncidentDiffers || incidents[0].Block != block {
+		t.Fatal(incidents)
+	}
+	_, readErr := a.servedStorage(own, common.Hash{}, a.Block())
+	_, receiptErr := a.servedReceipt(tx)
+	_, writeErr := a.deliverNow(t.Context(), &wire.Transaction{Data: box}, "", nil)
+	for _, err := range []error{readErr, receiptErr, writeErr, a.Judge(a.Block(), ledger.Scope{AllGroups: true})} {
+		c.wantError(err, fmt.Sprint("in block ", block))
+	}
+	c.wantContract(a, own, changes.ContractStopped, "A")
+	c.wantValue(shared, 0, 0, a)
+
+	if existed, err := a.Acknowledge(t.Context(), incidents[0].ID); !existed || err != nil {
+		t.Fatal(existed, err)
+	}
+	c.wantValue(own, 0, 81, a)
+	a = c.rebuild("A")
+	c.commit(a)
+	c.wantValue(own, 0, 81, a)
+}
+
+func TestRebuiltNodeRefusesUntilItHasTheBlockThatItHadBefore(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A").upgrade(), 0)
+	_, contract := c.private(c.nodes["A"], 0, nil, box)
+	block := c.commit(c.all()...)
+	c.stops["A"]()
+	stopped := c.node("A", c.stores["A"])
+	statedb.Save(stopped.Journal.Db, statedb.Key(statedb.LastServedKey), statedb.Head{Number: block + 2}, nil) // as if geth had lost two blocks
+	stopped.Close()
+	a := c.rebuild("A")
+	c.until("the node has run geth's blocks", func() bool { return a.Block() == block })
+	c.wantError(a.Judge(block, ledger.Scope{Addresses: []common.Address{contract}}), "blocks that it had before")
+	c.commit()
+	c.commit(a)
+	c.wantValue(contract, 0, 0, a)
+}
+
+func TestGuardAcceptsWritesThatCancelOutInABlockThatRanInParts(t *testing.T) {
+	t.Parallel()
+	c, a, b, _ := finalBoxes(t)
+	c.set(a, 0, c.contracts[2], 7, 5, "B")
+	c.withholding("B", []string{"A"}, func() { c.set(b, 0, c.contracts[2], 7, 0, "A") })
+	c.commit(a, b)
+	c.deliver("B", "A")
+	c.untilFree(a)
+	c.wantNoAlarm(a)
+	a = c.rebuild("A")
+	c.commit(a)
+	c.wantNoAlarm(a)
+}
+
+func TestGuardStillWatchesAfterAVoidInAWiderGroup(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	_, own := c.private(a, 0, nil, box)
+	c.commit(c.all()...)
+	c.holdByMarker(abd)
+	c.commit(c.all()...)
+	c.set(a, 0, own, 0, 80)
+	c.commit(c.all()...)
+	c.wantValue(own, 0, 80, a)
+	c.void(a, b, d)
+	c.untilFree(a)
+	a = c.damageLastPayload("A", write(0, 81))
+	if len(a.Status().Incidents) == 0 {
+		t.Error("no alarm; the value is now", c.value(a, own, 0))
+	}
+}
+
+func TestGuardAcceptsAReceiptThatComesBeforeThatOfAnEarlierStep(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	old := d.Ledger.Registry.Standing(wire.PartiesHash(abd)).Key
+	d.PublishAlone(t.Context(), d.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: d.Block(), Number: 1, Span: wire.Span{First: 1, Last: 1}}, abd, ab))
+	c.commit(c.all()...)
+	c.set(a, 0, c.contracts[1], 0, 1, abd...) // opens the group again
+	c.commit(c.all()...)
+	c.withheldWrite(c.contracts[1])
+	hash := make([]byte, 64)
+	c.public(0, &wire.MarkerAddress, old.Tagged(hash, wire.MarkerInput(hash, c.account(0), c.nonces[c.account(0)])))
+	c.commit(c.all()...)
+	c.deliver("D", "A")
+	c.until("A has run it", func() bool { return len(a.CurrentHolds()) == 0 })
+	c.wantNoAlarm(a)
+}
+
+// A copy of a running node's files is what a kill leaves.
+func TestGuardWatchesALateResultAfterAKill(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	c.edit("A", func(m *fakeManager) { m.isCutOff = true })
+	marker := c.withheldWrite(c.contracts[1])
+	block := c.commit(c.all()...)
+	c.backUp("A") // a restart, which writes the journal
+	a = c.nodes["A"]
+	c.wait(a, block)
+	c.deliver("D", "A")
+	c.until("it has run", func() bool { return len(a.CurrentHolds()) == 0 && c.isComplete(a) })
+	c.wantReceipt(marker, "", a)
+	killed := c.copyOf(c.stores["A"])
+	c.stops["A"]()
+	c.startWith("A", killed)
+	a = c.nodes["A"]
+	c.commit(a)
+	c.wantReceipt(marker, "", a)
+	a = c.damageLastPayload("A", write(0, 81))
+	if len(a.Status().Incidents) == 0 {
+		value, _ := a.Storage(c.contracts[1], common.Hash{}, a.Block())
+		t.Error("no alarm; the value was 80, and is", value.Big())
+	}
+}

@@ -1,0 +1,198 @@
+package private
+
+import (
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// A restore of the whole network loses blocks, and with them the decisions that they had.
+
+func TestVotesFromBeforeARestoreDoNotCount(t *testing.T) {
+	t.Parallel()
+	c, a, b, _ := finalBoxes(t)
+	contract, saved := c.contracts[1], c.commit(c.all()...)
+	c.withheldWrite(contract)
+	c.commit(c.all()...)
+	offer, _ := a.Offer(wire.PartiesHash(abd))
+	var votes [][]byte
+	for _, x := range []*Node{a, b} {
+		hash, err := x.Void(t.Context(), offer.ID, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.commit(a, b)
+		tx, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
+		votes = append(votes, tx.Data())
+	}
+
+	c.goBack(saved)
+	a, b = c.nodes["A"], c.nodes["B"]
+	paid := c.set(c.nodes["D"], 0, contract, 0, 7, abd...)
+	c.untilFree(c.all()...)
+	c.wantReceipt(paid, "", a, b)
+	for _, data := range votes { // any account can send these bytes again
+		c.publishRecord(t.Context(), data, common.Address{})
+	}
+	offer.Decision.Number = 1
+	c.nodes["D"].PublishAlone(t.Context(), offer.Motion)
+	c.untilFree(a, b)
+	c.wantReceipt(paid, "", a, b)
+}
+
+func TestVoidEndsWithTheChainThatHadItsVote(t *testing.T) {
+	t.Parallel()
+	c, _, _, _ := finalBoxes(t)
+	marker := c.withheldWrite(c.contracts[1])
+	saved := c.commit(c.all()...)
+	offer, _ := c.nodes["A"].Offer(wire.PartiesHash(abd))
+	c.void(c.nodes["A"], c.nodes["B"])
+	offer.Decision.Number = 1
+	c.nodes["D"].PublishAlone(t.Context(), offer.Motion)
+	c.untilFree(c.nodes["A"], c.nodes["B"])
+	c.wantReceipt(marker, ledger.ReasonVoided, c.nodes["A"], c.nodes["B"])
+	c.goBack(saved)
+	c.deliver("D", "A")
+	c.deliver("D", "B")
+	c.untilFree(c.nodes["A"], c.rebuild("B"), c.nodes["D"])
+	c.wantReceipt(marker, "", c.nodes["A"], c.nodes["B"], c.nodes["D"])
+}
+
+func TestStoredTransactionCanBeSentAgainAfterARestore(t *testing.T) {
+	t.Parallel()
+	c, _, _, _ := finalBoxes(t)
+	contract := c.contracts[2]
+	c.backUp("B")
+	saved := c.commit(c.all()...)
+	tx := c.stored("B", &contract, write(0, 80))
+	send := func() {
+		if err := c.nodes["B"].DeliverStored(t.Context(), tx, &wire.Transaction{Data: write(0, 80)}, "", ab); err != nil {
+			t.Fatal(err)
+		}
+		c.publish(tx)
+		c.commit(c.all()...)
+	}
+	send()
+	c.stores["B"] = c.copyOf(c.backups["B"].store) // the backup has B's state from before the transaction, and A's from after it
+	c.goBack(saved)
+	for range 3 {
+		c.commit(c.all()...)
+	}
+	send()
+	c.wantValue(contract, 0, 80, c.nodes["A"], c.nodes["B"])
+}
+
+func TestVoteDoesNotCountAfterARestoreToItsBlock(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, contract := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	marker := c.withheldWrite(contract)
+	saved := c.commit(c.all()...)
+	c.backUp("A")
+	a = c.nodes["A"]
+	c.wait(a, saved)
+	offer, _ := a.Offer(wire.PartiesHash([]string{"A", "D"}))
+	hash, err := a.Void(t.Context(), offer.ID, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.commit(a)
+	vote, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
+	c.stores["A"] = c.copyOf(c.backups["A"].store)
+	c.goBack(saved)
+	a, d = c.nodes["A"], c.nodes["D"]
+	c.deliver("D", "A")
+	c.untilFree(a, d)
+	c.wantReceipt(marker, "", a)
+	c.wantValue(contract, 0, 80, a)
+	c.publishRecord(t.Context(), vote.Data(), common.Address{})
+	offer.Decision.Number = 1
+	d.PublishAlone(t.Context(), offer.Motion)
+	c.commit(a)
+	c.untilFree(a)
+	c.wantReceipt(marker, "", a)
+}
+
+func TestLostVoteDoesNotCountIfTheStateIsOlderThanTheChain(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, contract := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	c.backUp("A")
+	c.commit(c.all()...)
+	marker := c.withheldWrite(contract)
+	saved := c.commit(c.all()...)
+	a = c.nodes["A"]
+	c.wait(a, saved)
+	offer, _ := a.Offer(wire.PartiesHash([]string{"A", "D"}))
+	hash, err := a.Void(t.Context(), offer.ID, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.commit(a)
+	vote, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
+	c.stores["A"] = c.copyOf(c.backups["A"].store)
+	c.goBack(saved)
+	a, d = c.nodes["A"], c.nodes["D"]
+	c.commit(a)
+	c.deliver("D", "A")
+	c.untilFree(a, d)
+	c.wantReceipt(marker, "", a)
+	c.wantValue(contract, 0, 80, a)
+	c.publishRecord(t.Context(), vote.Data(), common.Address{})
+	offer.Decision.Number = 1
+	d.PublishAlone(t.Context(), offer.Motion)
+	c.commit(a)
+	c.wantNoAlarm(a)
+	c.wantReceipt(marker, "", a)
+}
+
+func TestVoteIsWithdrawnAgainIfTheChainHasLostItsWithdrawal(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, contract := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	marker := c.withheldWrite(contract)
+	c.commit(c.all()...)
+	offer, _ := a.Offer(wire.PartiesHash(ad))
+	c.void(a)
+	saved := c.commit(c.all()...)
+	c.deliver("D", "A")
+	c.untilFree(a)
+	c.goBack(saved)
+	a = c.nodes["A"]
+	c.untilFree(a)
+	c.wantValue(contract, 0, 80, a)
+	c.stops["D"]()
+	offer.Decision.Number = 1
+	a.NameBlock(t.Context(), offer.Motion)
+	c.signedBy(offer.Motion, "D")
+	c.commit(a)
+	a = c.rebuild("A")
+	c.commit(a)
+	c.wantReceipt(marker, "", a)
+}
+
+// A decision reaches the disk at once, and the head only some seconds later.
+func TestDecisionEndsWithItsChainIfTheStoredHeadIsOlder(t *testing.T) {
+	t.Parallel()
+	c, _, _, _ := finalBoxes(t)
+	c.backUp("C")
+	saved := c.commit(c.all()...)
+	if err := c.nodes["A"].Keeper.Open(t.Context(), ac, common.Address{}); err != nil {
+		t.Fatal(err)
+	}
+	c.commit(c.all()...)
+	c.stores["C"] = c.copyOf(c.backups["C"].store) // the backup has copied C first, with the chain
+	c.goBack(saved)
+	for range 3 {
+		c.commit(c.all()...)
+	}
+	tx, _ := c.private(c.nodes["A"], 0, nil, box, "C")
+	c.commit(c.all()...)
+	c.wantReceipt(tx, "", c.nodes["A"], c.nodes["C"])
+}

@@ -1,0 +1,227 @@
+package private
+
+import (
+	"fmt"
+	"reflect"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/core/vm/program"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// A party that is removed unasked gets a notice, and its operator decides.
+
+// removal returns a change that says that some parties are absent and leave. It needs none of their signatures.
+func removal(x *Node, parties, absent, after []string, attachment []byte) *wire.Motion {
+	id := crypto.Keccak256Hash(attachment)
+	m := x.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: x.Block(), Proposal: common.Address(id[:]), Change: id, Attachment: attachment}, parties, absent)
+	m.SetFlag(wire.FlagBefore, parties)
+	m.SetFlag(wire.FlagAfter, after)
+	return m
+}
+
+func (n *network) answer(x *Node, address common.Address, accepts bool) {
+	n.Helper()
+	if hash, err := x.AnswerNotice(n.Context(), address, accepts); hash == nil || err != nil {
+		n.Fatal(hash, err)
+	}
+	n.untilChange(x, address, map[bool]string{true: ledger.ChangeDone, false: ledger.ChangeDeclined}[accepts])
+	n.commit(x)
+}
+
+// removedWhileDenied has A and B remove D from its contract and its chain id, and lets D return.
+func (c *consortium) removedWhileDenied() (change common.Address) {
+	c.Helper()
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	request, keeps := removing("D", c.contracts[1]), true
+	request.KeepChainID = &keeps
+	c.edit("D", hasLeft, a, b)
+	c.change(map[string]*Node{"A": a, "B": b}, "A", request)
+	c.edit("D", func(m *fakeManager) { m.hasLeft = false }, a, b, d)
+	c.commit(d)
+	c.deliver("A", "D")
+	c.deliver("B", "D")
+	changes, err := d.PartyChanges()
+	if err != nil || len(changes) != 1 || !changes[0].IsNotice || changes[0].State != ledger.ChangeOpen {
+		c.Fatal(changes, err)
+	}
+	return changes[0].Address
+}
+
+func TestAbsentPartyGetsANoticeAndItsOperatorDecides(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	contract, change := c.contracts[1], c.removedWhileDenied()
+	c.wantContract(d, contract, changes.ContractActive, abd...)
+	_, err := d.deliverNow(t.Context(), &wire.Transaction{To: &contract, Data: write(0, 1)}, "", abd)
+	c.wantError(err, "approve or decline the change")
+
+	c.answer(d, change, true)
+	c.wantContract(d, contract, changes.ContractLeft, ab...)
+	c.answer(d, change, false)
+	c.wantContract(d, contract, changes.ContractActive, abd...)
+	c.wantContract(a, contract, changes.ContractActive, ab...)
+	c.answer(d, change, true)
+	c.untilFree(c.rebuild("D"))
+	c.wantContract(c.nodes["D"], contract, changes.ContractLeft, ab...)
+	c.change(c.nodes, "A", adding("D", contract))
+	c.agree(contract, a, c.nodes["D"])
+}
+
+func TestTransactionForTheNewChainIDWaitsForTheAnswerToTheNotice(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	change := c.removedWhileDenied()
+	g := c.groupAt(a, abd)
+	raw, _ := c.signWith(g.ChainID, g.FirstNonce, nil, box)
+	marker, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], Signed: raw}, "", abd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tx := c.public(0, &wire.MarkerAddress, marker).Hash()
+	c.waitsForAnswer(change, tx)
+	c.wantReceipt(tx, "", a, d)
+}
+
+func TestRemovalCannotBeAcceptedAfterTheContractWasUsed(t *testing.T) {
+	t.Parallel()
+	c, a, b, _ := finalBoxes(t)
+	contract, address := c.contracts[1], c.claimRemoval(c.contracts[1], abd)
+	c.commit(a, b)
+	c.answer(b, address, false)
+	c.set(b, 0, contract, 0, 80, abd...)
+	c.commit(a, b)
+	c.wantValue(contract, 0, 80, a, b)
+	_, err := a.AnswerNotice(t.Context(), address, true)
+	c.wantError(err, "decline the change")
+}
+
+func TestNodeKeepsNoRecordOfAStrangerAndFewOfAParty(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	stored := func() (count int) {
+		c.commit(a)
+		statedb.Each(a.Store.Db, statedb.Key(statedb.DecisionKey), nil, func(_, _ []byte) (bool, error) { count++; return true, nil })
+		return count
+	}
+	before := stored()
+	for i := range statedb.MaxNotices + 5 {
+		attachment := fmt.Appendf(nil, "%032d", i)
+		c.signedBy(removal(a, []string{"A", "Z"}, []string{"A"}, []string{"Z"}, attachment), "Z")
+		c.signedBy(removal(d, abd, ab, []string{"D"}, attachment), "D")
+	}
+	if kept := stored() - before; kept != statedb.MaxNotices || len(a.Status().Held) > 0 {
+		t.Error(kept, a.Status().Held)
+	}
+	c.edit("A", func(m *fakeManager) {
+		if m.verified != before+statedb.MaxNotices {
+			t.Errorf("%d records were verified, and %d kept", m.verified, before+statedb.MaxNotices)
+		}
+	})
+}
+
+func TestOutsiderCannotSuppressANotice(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	forged, real := removal(d, ad, []string{"A"}, []string{"D"}, make([]byte, 32)), removal(b, ab, []string{"A"}, []string{"B"}, common.Hash{1}.Bytes())
+	forged.Decision.Proposal = real.Decision.Proposal
+	c.signedBy(forged, "D")
+	c.commit(a)
+	c.signedBy(real, "B")
+	c.commit(a)
+	if all := a.Ledger.Registry.NoticesFor(a.Manager.LastIdentity()); len(all) != 2 {
+		t.Error("notices:", len(all), all[0].Authors())
+	}
+}
+
+// waitsForAnswer checks that D runs a transaction only after it has accepted its removal, and then as A has.
+func (c *consortium) waitsForAnswer(change common.Address, tx common.Hash) {
+	c.Helper()
+	a, d := c.nodes["A"], c.nodes["D"]
+	block := c.commit(a, d)
+	if held := d.Status().Held; len(held) != 1 || held[0].Cause != statedb.CauseNotice || held[0].CanVoid {
+		c.Fatal(held)
+	}
+	c.answer(d, change, true)
+	c.untilFree(d)
+	onA, _ := a.Receipt(tx, block)
+	if onD, _ := d.Receipt(tx, block); onA == nil || !reflect.DeepEqual(onA, onD) {
+		c.Error(onA, onD)
+	}
+	c.wantNoAlarm(d)
+}
+
+func TestTransactionThatCanReadTheNewChainIDWaitsForTheAnswerToTheNotice(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	change := c.removedWhileDenied()
+	code := program.New().Op(vm.CHAINID).Push(0).Op(vm.SSTORE).ReturnData([]byte{0}).Bytes()
+	tx := &wire.Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], Data: code, Gas: 1e6, GroupChain: true}
+	marker, err := a.deliverNow(t.Context(), tx, "", abd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.waitsForAnswer(change, c.public(0, &wire.MarkerAddress, marker).Hash())
+	c.agree(crypto.CreateAddress(tx.From, tx.Nonce), a, d)
+}
+
+func TestSmallerGroupThatReadsTheContractWaitsForTheAnswerToTheNotice(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, own := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	change := c.removedWhileDenied()
+	c.commit(a, d)
+	tx, _ := c.private(d, 0, nil, summing(c.contracts[1], own, 7), "A")
+	c.waitsForAnswer(change, tx)
+}
+
+func TestApprovalGoesToTheNoticeThatTheOperatorHasSeen(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, trifle := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	c.withholding("D", honestParties, func() { c.claimRemoval(c.contracts[1], abd) })
+	seen := c.claimRemoval(trifle, ad)
+	c.commit(a)
+	c.deliver("D", "A")
+	c.answer(a, seen, true)
+	c.wantContract(a, trifle, changes.ContractLeft, "D")
+	c.wantContract(a, c.contracts[1], changes.ContractActive, abd...)
+}
+
+// claimRemoval has D claim that it has removed all other parties from a contract. All such claims have one proposal address.
+func (c *consortium) claimRemoval(contract common.Address, parties []string) (notice common.Address) {
+	d, absent := c.nodes["D"], wire.Without(parties, "D")
+	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: parties, IsTagged: true}
+	for _, party := range absent {
+		p.Leave = append(p.Leave, wire.Departure{Party: party, Absent: true})
+	}
+	name, _ := statedb.Attach(c.Context(), d.Manager, parties, p.Encode())
+	m := removal(d, parties, absent, []string{"D"}, name)
+	m.Decision.Proposal, m.Decision.Change = common.Address{7}, wire.DecodeProposal(p.Encode(), nil).ID(common.Address{7})
+	c.signedBy(m, "D")
+	return statedb.Notice{Decided: &wire.Decided{Motion: *m}}.Address()
+}
+
+func TestRemovalThatVersion4HasAppliedLastsThroughARebuild(t *testing.T) {
+	t.Parallel()
+	c, _, _, d := finalBoxes(t)
+	c.removedWhileDenied()
+	notice := d.Ledger.Registry.Unanswered()[0]
+	effect := statedb.Versioned(statedb.Key(statedb.EffectKey, notice.Content().Change[:]), notice.At.Block())
+	d.Store.Db.Set(effect, statedb.Applied[:], nil)
+	c.until("the node has accepted it", func() bool { return len(d.Ledger.Registry.Unanswered()) == 0 })
+	d = c.rebuild("D")
+	c.untilFree(d)
+	c.wantContract(d, c.contracts[1], changes.ContractLeft, ab...)
+}
