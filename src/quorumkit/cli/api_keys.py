@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TextIO
 
 import click
 
 from quorumkit.cli.options import ListByDefault, WholeRange, json_option, nodes_argument, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
-from quorumkit.model.api_keys import RIGHTS, parse_name, parse_rights
+from quorumkit.model.api_keys import RIGHTS, parse_name, parse_rights, parse_secret
 
 if TYPE_CHECKING:
     from quorumkit.platforms.nodes import OpenNetwork
@@ -38,6 +38,11 @@ def api_key() -> None:
 )
 @click.option("--rights", default="read", show_default=True, help=f"Any of {', '.join(RIGHTS)}, separated by commas.")
 @click.option("--rate", type=WholeRange(1, 1_000_000), metavar="N", help="Limit the key to N requests a second.")
+@click.option(
+    "--key-file",
+    type=click.File(errors="replace"),
+    help="Add the key in this file, which another node has printed, and not a new one; - for standard input.",
+)
 @nodes_option
 @json_option
 def add(
@@ -45,6 +50,7 @@ def add(
     named: tuple[str, ...],
     rights: str,
     rate: int | None,
+    key_file: TextIO | None,
     nodes: OpenNetwork,
     as_json: bool,
 ) -> None:
@@ -57,17 +63,20 @@ def add(
     from quorumkit.operations.keys.api_keys import add_key
 
     name, parsed = parse_name(name), parse_rights(rights)
+    given = parse_secret(key_file.read()) if key_file else None
     with ProgressLine(quiet=as_json) as progress:
         progress("adding the key")
-        secret, url = asyncio.run(add_key(nodes, named, name, parsed, rate))
+        secret, url = asyncio.run(add_key(nodes, named, name, parsed, rate, given))
     names, url = nodes.chosen(named), f"{url}?key={secret}"
     if as_json:
         result = {"name": name, "key": secret, "nodes": names, "rights": parsed, "rate": rate, "url": url}
         print_json(result, as_it_is=True)
         return
     shown = ", ".join(map(nodes.label, names))
-    print_done(f"key {name} added to {shown}, with the rights {', '.join(parsed)}; it is shown only now")
-    click.echo(f"  key  {secret}\n  URL  {url}")
+    added = f"key {name} added to {shown}, with the rights {', '.join(parsed)}"
+    print_done(added if given else f"{added}; it is shown only now")
+    if not given:
+        click.echo(f"  key  {secret}\n  URL  {url}")
 
 
 @api_key.command("list")

@@ -114,7 +114,7 @@ def spec_before_joining(own: Any, fields: Mapping[str, Any], *, source: str) -> 
         raise SpecError(f"{source}: member.link: must be a mapping of fields")
     chosen = {path: each for path, each in fields.items() if path.partition(".")[0] in ("member", "runtime")}
     value = with_fields(value, {**chosen, "name": "joining"})
-    set_fields(value, {"member.rpc_address": None})  # it depends on `rpc`
+    set_fields(value, {"member.rpc_address": None, "member.health_address": None})  # they depend on `rpc` and `ports`
     return parse_spec(value, source=source)
 
 

@@ -48,6 +48,21 @@ def new_secret() -> tuple[str, str]:
     return secret, hash_of(secret)
 
 
+def parse_secret(text: str) -> str:
+    """Returns the one key in a text, such as the output of `api-key add`. Only generated keys count, as a node's plain
+    hash would not protect a password.
+
+    Raises:
+        UsageError: the text has no key, or several.
+    """
+    found: set[str] = set(re.findall(r"\bqk_[0-9a-f]{64}\b", text))
+    if len(found) != 1:
+        raise UsageError(
+            "the file must have exactly one API key", hint="save what `api-key add` prints at the other node"
+        )
+    return found.pop()
+
+
 def hash_of(secret: str) -> str:
     """Returns the hash by which nodes know a key."""
     return hashlib.sha256(secret.encode(errors="surrogateescape")).hexdigest()

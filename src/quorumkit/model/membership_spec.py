@@ -71,5 +71,8 @@ class MemberSpec(Part):
     rpc_address: Annotated[str, AfterValidator(_literal)] | None = None
     """The IP address on which JSON-RPC listens; `0.0.0.0` for all. Any other address than loopback needs
     `rpc.api_keys`. Default: loopback."""
+    health_address: Annotated[str, AfterValidator(_literal)] | None = None
+    """The IP address on which `ports.health` listens, for a load balancer or Prometheus on another machine; `0.0.0.0`
+    for all. Everybody who reaches it can read the node's status and metrics. Default: loopback."""
     link: LinkSpec | None = None
     """One port with TLS for all traffic with the other members; see docs/how-to/one-port.md."""

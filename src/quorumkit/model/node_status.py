@@ -258,6 +258,9 @@ def _work_done(status: NodeStatus) -> dict[str, int]:
     return done
 
 
+REJOINING = "rejoining"
+"""Figure: a text while the node may lack blocks that it missed while it was down or had no peers, otherwise None."""
+
 HALTED = "halted_because"
 """Figure of a node that knows that blocks cannot continue until the operator acts: the reason and the remedy."""
 

@@ -136,6 +136,8 @@ class NetworkSpec(Part):
             raise ValueError(
                 f"member.rpc_address: everybody who reaches {address} could use the node's account; set rpc.api_keys"
             )
+        if self.member.health_address and not self.ports.health:
+            raise ValueError("member.health_address: also set the port, as in `ports: {health: 9545}`")
         for field in ("monitoring", "gateway", "dashboard") if self.runtime == "compose" else ():
             if getattr(self, field):
                 raise ValueError(
@@ -233,6 +235,12 @@ class NetworkSpec(Part):
         names = self.transaction_manager.always_for if self.transaction_manager else ()
         own = {self.member.name: self.member.ordinal} if self.member else {}
         return [name for name in names if self.is_public(own.get(name) or _ordinal_in(name))]
+
+    @property
+    def health_bind(self) -> Endpoint | None:
+        """Where the node program serves `/readyz` and its other pages; None if the spec has no port for them."""
+        address = (self.member and self.member.health_address) or LOOPBACK
+        return Endpoint(address, self.ports.health) if self.ports.health else None
 
     def rpc_address(self, ordinal: int) -> str:
         """The address on which the node's JSON-RPC listens on this machine."""

@@ -15,7 +15,15 @@ from quorumkit.errors import GenesisMismatchError, RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.health import PROCESS_DOWN, label_of
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, IDLE_PERIOD, PRIVATE_SYNCING, NodeStatus, State
+from quorumkit.model.node_status import (
+    CHECKPOINT_INTERVAL,
+    HALTED,
+    IDLE_PERIOD,
+    PRIVATE_SYNCING,
+    REJOINING,
+    NodeStatus,
+    State,
+)
 from quorumkit.model.problems import Problem, ProblemList
 from quorumkit.model.roster import UNSIGNED
 from quorumkit.model.rules import EXPELLED
@@ -122,7 +130,7 @@ class RunningState:
             self._roster.see_height(node for node, heights in value.items() if heights)
         if is_new_period and self._status.block is not None:  # the block with the vote may have been reported first
             self._restart_stall_timer(self._record)
-        if is_new_text and name == PRIVATE_SYNCING:
+        if is_new_text and name in (PRIVATE_SYNCING, REJOINING):
             self._update_state()
         elif is_new_text:
             self._set_state(self._status.state, self._status.error)
@@ -276,7 +284,8 @@ class RunningState:
             self._set_state("stalled", problem)
         elif in_sync and self._account_open and not status.opening and not problem:
             self._was_ready = True
-            progress = "it does not serve JSON-RPC" if self._is_port_down else status.figures.get(PRIVATE_SYNCING)
+            progress = status.figures.get(PRIVATE_SYNCING) or (None if alone else status.figures.get(REJOINING))
+            progress = "it does not serve JSON-RPC" if self._is_port_down else progress
             self._set_state("syncing" if progress else "running", progress)
         else:
             self._set_state("waiting" if alone else "syncing", problem)

@@ -332,12 +332,12 @@ class ProcessPlatform:
         places = (
             {name: self._member_ports().arguments for name in self._programs} if self._spec.member else self._places()
         )
-        health = (self._spec.member and self._spec.ports.health) or 0
+        health = (self._spec.member and self._spec.health_bind) or f"{LOOPBACK}:0"
         mark = prepare_founding_mark(self._directory, self._spec)
 
         def arguments(name: str, binary: Path | None, cometbft: Sequence[str]) -> list[str]:
             return [
-                *("--logs", str(self._logs_of(name).absolute()), "--health", f"{LOOPBACK}:{health}", "--exchange"),
+                *("--logs", str(self._logs_of(name).absolute()), "--health", str(health), "--exchange"),
                 *("--spec", str(self._directory.spec.absolute()), "--join-secret-file", str(secret.absolute())),
                 *places[name],
                 *(["--founded", str(mark.absolute())] if mark else []),

@@ -48,6 +48,23 @@ def test_node_stores_only_the_hash(network, capsys):
     )
 
 
+def test_key_of_one_node_can_be_added_to_another(network, capsys, tmp_path):
+    assert run(["api-key", "add", "app", "--node", "1"]) == 0
+    (file := tmp_path / "key").write_text(printed := capsys.readouterr().out)
+    assert run(["api-key", "add", "app", "--node", "2", "--key-file", str(file)]) == 0
+    assert "qk_" not in capsys.readouterr().out
+    (key,) = set(re.findall(r"qk_\w+", printed))
+    assert hashlib.sha256(key.encode()).hexdigest() in (network / "nodes/node2/api-keys.json").read_text()
+    for text, reason in (
+        (key, "under the name app"),
+        ("password", "exactly one"),
+        (f"{key} qk_{'0' * 64}", "exactly one"),
+    ):
+        file.write_text(text)
+        assert run(["api-key", "add", "other", "--node", "2", "--key-file", str(file)]) == 2
+        assert reason in capsys.readouterr().err
+
+
 def test_removing_twice_does_no_harm(network, capsys):
     run_json(capsys, "add", "app", "--node", "1", "--node", "2")
     assert run_json(capsys, "remove", "app")["removed_from"] == ["node1", "node2"]

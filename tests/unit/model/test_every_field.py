@@ -53,7 +53,9 @@ def has_own_ports(spec: NetworkSpec) -> bool:
 
 READ_BY_COMMANDS: dict[str, Callable[[NetworkSpec], Any]] = {
     **dict.fromkeys(["runtime", "identities", "admission", "member", "engine.version", "engine.binary"], bool),
-    **dict.fromkeys(["member.name", "member.ordinal", "member.host", "member.rpc_address"], bool),
+    **dict.fromkeys(
+        ["member.name", "member.ordinal", "member.host", "member.rpc_address", "member.health_address"], bool
+    ),
     **{path: bool for path in FIELDS if path.startswith("member.link")},
     "engine.cometbft": lambda spec: spec.consensus.kind == "bft",
     "engine.image": lambda spec: spec.engine_profile.comes_in_image,

@@ -314,6 +314,11 @@ class Progress:
         self._record = record
         self._names = names_of(record)
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether the node fetches blocks that were decided long ago."""
+        return self._is_behind
+
     def head_came(self) -> None:
         """Checks the status again after a new block, if a problem was reported."""
         if self._standing is not None and self._standing.trouble is not None and not self._is_behind:

@@ -30,6 +30,7 @@ from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.engines.bft.peers import peer_names_of
 from quorumkit.engines.bft.private_status import OPENING, publish_private_state
 from quorumkit.engines.bft.recovery.halts import voting_pause
+from quorumkit.engines.bft.rejoining import Rejoining
 from quorumkit.engines.bft.versions.switch import VersionWatch
 from quorumkit.engines.geth_common.heads import follow_heads
 from quorumkit.engines.geth_common.peers import Connections, GethPeers, PeerUpdater, follow_peers
@@ -61,7 +62,6 @@ class BftMonitor:
         self._directory = directory
         self._record = record
         self._report = report
-        self._peers = _Peers(report)
         comet = CometRpc(directory / RPC_SOCKET)
         connections = Connections(report)
         self._see_connected = connections.of(GETH, lambda: {peer.enode.key: peer.name for peer in self._record.peers})
@@ -69,7 +69,7 @@ class BftMonitor:
         self._dialing = PeerDialer(
             comet,
             record,
-            on_peers=partial(self._peers.see, COMETBFT),
+            on_peers=lambda count: self._peers.see(COMETBFT, count),
             log=report.log,
             on_connected=self._see_voting_peers,
         )
@@ -79,6 +79,10 @@ class BftMonitor:
         )
         self._expulsions = Expulsions(directory, record, report, comet)
         self._json_rpc = directory / record.engine_profile.ipc
+        self._rejoining = Rejoining(
+            directory, report, lambda: self._progress.is_behind, self._json_rpc if record.tm else None
+        )
+        self._peers = _Peers(report, self._rejoining)
         self._heads = _Heads(report, self._progress)
         self._versions = VersionWatch(directory, lambda: self._record, report)
         self._has_run = False
@@ -117,6 +121,7 @@ class BftMonitor:
             self._peering.maintain(ipc, may_have_peers),
             self._dialing.maintain(),
             self._progress.follow(ipc, Geth(ipc).fetched),
+            self._rejoining.follow(ipc),
             _once(partial(self._wait_for_account, ipc)),
             self._publish_pool_size(ipc),
             follow_other_chains(self._directory, lambda: self._record, self._report),
@@ -194,12 +199,14 @@ async def _once(work: Callable[[], _Loop]) -> None:
 class _Peers:
     """Counts the peers of both programs. The node reports the smaller number."""
 
-    def __init__(self, report: ClientEvents) -> None:
+    def __init__(self, report: ClientEvents, rejoining: Rejoining) -> None:
         self._report = report
+        self._rejoining = rejoining
         self.counts = {GETH: 0, COMETBFT: 0}
 
     def see(self, layer: str, count: int) -> None:
         self.counts[layer] = count
+        self._rejoining.see_peers(min(self.counts.values()))
         self._report.publish("layer_peers", dict(self.counts))
         self._report.on_peers(min(self.counts.values()))
 

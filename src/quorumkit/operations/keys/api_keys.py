@@ -45,10 +45,15 @@ async def look_up_key(nodes: OpenNetwork, secret: str) -> dict[str, ApiKey | Non
 
 
 async def add_key(
-    nodes: OpenNetwork, named: Sequence[str], name: str, rights: tuple[str, ...], rate: int | None
+    nodes: OpenNetwork,
+    named: Sequence[str],
+    name: str,
+    rights: tuple[str, ...],
+    rate: int | None,
+    given: str | None = None,
 ) -> tuple[str, str]:
     """Adds one new key to the named nodes, or else to the only node or all nodes behind the gateway. Returns the key,
-    and the URL for which it is meant.
+    and the URL for which it is meant. `given` is an existing key to add in place of a new one.
 
     Raises:
         UsageError: the nodes do not require keys, no node was chosen, or the name is in use.
@@ -73,7 +78,10 @@ async def add_key(
             f"{holders[0]} has a key named {name}, which cannot be shown again",
             hint=f"choose another name, or run: quorumkit api-key remove {name} --node {holders[0]}",
         )
-    secret, sha256 = new_secret()
+    secret, sha256 = (given, hash_of(given)) if given else new_secret()
+    # Removing one of two names would leave the key valid.
+    if same := next((key for keys in found.answers.values() for key in keys if key.sha256 == sha256), None):
+        raise UsageError(f"this key is already there, under the name {same.name}", hint="see `quorumkit api-key list`")
     key = ApiKey(name, sha256, rights, rate, datetime.now(UTC).isoformat(timespec="seconds"))
     (await change_keys_of(nodes, names, add=[key])).of_all()
     tunnel = nodes.tunnel(nodes.node(names[0]))

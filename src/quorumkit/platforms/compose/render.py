@@ -152,16 +152,16 @@ def render_member_compose(
     """Returns the Compose project for a member's one node `name`; `ports` are the options of `node run` that set its
     ports. The container uses the machine's network, so the node has the same addresses as it would have as a process,
     and JSON-RPC can stay on loopback."""
-    shared, health = _shared(spec, image, user), spec.ports.health
+    shared, health = _shared(spec, image, user), spec.health_bind
     if health:
-        shared["healthcheck"]["test"][-1] = f"http://127.0.0.1:{health}/readyz"
+        shared["healthcheck"]["test"][-1] = f"http://{health.from_here}/readyz"
     else:
         del shared["healthcheck"]
     files = ["--spec", "/run/secrets/spec", "--join-secret-file", "/run/secrets/join-secret"]
     service: dict[str, Any] = {
         "network_mode": "host",
         **({"environment": _credentials(spec)} if passed_variables(spec) else {}),
-        "command": [*map(_quoted, ["/node", "--exchange", *files, "--health", f"127.0.0.1:{health or 0}", *ports])],
+        "command": [*map(_quoted, ["/node", "--exchange", *files, "--health", str(health or "127.0.0.1:0"), *ports])],
         "volumes": [f"./nodes/{name}:/node", *_state_mount(spec)],
         "secrets": ["join-secret", "spec"],
     }

@@ -18,7 +18,10 @@ LOOPS = (
     *("follow_heads", "follow_peers", "follow_other_chains", "keep_gas_price_zero"),
     *("publish_stuck_transactions", "publish_open_votes", "publish_private_state"),
 )
-PARTS = ("PeerUpdater", "PeerDialer", "Progress", "Expulsions", "VersionWatch", "MarkerAccounts", "PartyWatch")
+PARTS = (
+    *("PeerUpdater", "PeerDialer", "Progress", "Rejoining"),
+    *("Expulsions", "VersionWatch", "MarkerAccounts", "PartyWatch"),
+)
 
 
 async def forever(*_):

@@ -131,6 +131,7 @@ def test_founder_starts_alone_and_requires_invitations(tmp_path: Path) -> None:
         ({"member.name": "node2"}, "reserved"),
         ({"member.host": "0.0.0.0"}, "cannot connect"),
         ({"member.rpc_address": "10.0.0.1"}, "set rpc.api_keys"),
+        ({"member.health_address": "10.0.0.1"}, "also set the port"),
         ({"runtime": "compose", "monitoring": True}, "not for a single member"),
     ],
 )

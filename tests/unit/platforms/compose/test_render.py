@@ -16,7 +16,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.compose import project as compose_subnet
 from quorumkit.platforms.compose.platform import ComposePlatform
-from quorumkit.platforms.compose.render import render_compose, services_of
+from quorumkit.platforms.compose.render import render_compose, render_member_compose, services_of
 from quorumkit.platforms.subnets import address, manager_address
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import silent
@@ -200,3 +200,17 @@ def test_subnet_is_kept_until_the_network_outgrows_it(tmp_path: Path, monkeypatc
     assert ComposePlatform(directory, spec_of(10, runtime="compose"))._subnet.choose() == subnet
     larger = ComposePlatform(directory, spec_of(300, runtime="compose"))._subnet.choose()
     assert larger != subnet and larger.endswith("/23")
+
+
+@pytest.mark.parametrize(
+    ("address", "listens", "asked"),
+    [(None, "127.0.0.1", "127.0.0.1"), ("10.0.0.5", "10.0.0.5", "10.0.0.5"), ("0.0.0.0", "0.0.0.0", "127.0.0.1")],
+)
+def test_health_port_of_a_member_listens_on_its_address(address: str | None, listens: str, asked: str) -> None:
+    member = {"name": "bank", "host": "bank.example", "health_address": address}
+    fields = {"identities": "exchanged", "nodes": {"validators": 1}, "member": member, "ports": {"health": 9600}}
+    spec = NetworkSpec.model_validate({"name": "ledger", "runtime": "compose", **fields})
+    files = render_member_compose(spec, "node1", [], image="node", user="1:1", secret="join-secret")
+    service = YAML(typ="safe").load(files["compose.yaml"])["services"]["node1"]
+    assert f"{listens}:9600" in service["command"]
+    assert service["healthcheck"]["test"][-1] == f"http://{asked}:9600/readyz"
