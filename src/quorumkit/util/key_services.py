@@ -15,12 +15,15 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, Protocol
+from typing import TYPE_CHECKING, Any, Literal, Protocol
 from urllib.parse import parse_qsl, unquote, unquote_to_bytes, urlsplit
 
 from quorumkit.errors import KeyServiceError
 from quorumkit.util.credentials import OF_KEY_SERVICES, OF_PROGRAMS, Credentials, updated
 from quorumkit.util.reporting import one_line
+
+if TYPE_CHECKING:
+    from http.client import HTTPConnection
 
 TIMEOUT = 20.0
 """Seconds for one request to a service."""
@@ -95,6 +98,8 @@ _RENEW_BELOW = 2 / 3
 """The share of a token's lifetime below which it is renewed."""
 _signing_tokens: dict[str, str] = {}
 """The token of the last login with a role, by key. A login for each vote would be slow."""
+_connections: dict[tuple[str | None, ...], HTTPConnection] = {}
+"""The idle connection of the last signature, by key and authority. A handshake for each vote would be slow."""
 
 
 @dataclass(frozen=True)
@@ -144,8 +149,8 @@ class Vault:
     def sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
         def signed_with(token: str) -> bytes:
             body = {"input": _encoded(message), "key_version": version}
-            found = self._request(f"{self.mount}/sign/{self.key}", body, credentials, token)["data"]["signature"]
-            return base64.b64decode(str(found).rpartition(":")[2])
+            found = self._request(f"{self.mount}/sign/{self.key}", body, credentials, token, stays_open=True)
+            return base64.b64decode(str(found["data"]["signature"]).rpartition(":")[2])
 
         with self._expecting_fields():
             if not self.options.get("role"):
@@ -215,9 +220,11 @@ class Vault:
             raise KeyServiceError("there is no token for Vault", hint="set VAULT_TOKEN, or VAULT_TOKEN_FILE")
         return token
 
-    def _request(self, path: str, body: Any, credentials: Credentials, token: str | None) -> Any:
+    def _request(
+        self, path: str, body: Any, credentials: Credentials, token: str | None, *, stays_open: bool = False
+    ) -> Any:
         """Returns the response to a POST, or to a GET if there is no body. Follows no redirect, which would get the
-        token."""
+        token. `stays_open` shares the connection with the next such request."""
         import http.client
         import ssl
 
@@ -226,22 +233,28 @@ class Vault:
         headers = {"X-Vault-Token": token} if token else {}
         if namespace := credentials.get("VAULT_NAMESPACE"):
             headers["X-Vault-Namespace"] = namespace
-        try:
-            if _LOOPBACK.fullmatch(self.host) and not (authority or authority_text):
-                connection = http.client.HTTPConnection(self.host, self.port, timeout=TIMEOUT)
-            else:
-                context = ssl.create_default_context(cafile=authority or None, cadata=authority_text or None)
-                # Accept the same authorities as Vault's own client. Python's defaults differ between versions.
-                context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-                context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-                connection = http.client.HTTPSConnection(self.host, self.port, timeout=TIMEOUT, context=context)
+        way = (repr(self), authority, authority_text)
+
+        def ask(connection: http.client.HTTPConnection) -> tuple[int, bytes]:
+            is_kept = False
             try:
                 method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
                 connection.request(method, f"/v1/{path}", content, headers)
                 response = connection.getresponse()
-                status, text = response.status, response.read(_MAX_RESPONSE)
+                text = response.read(_MAX_RESPONSE)
+                if stays_open and response.status == http.client.OK and response.isclosed():
+                    is_kept = _connections.setdefault(way, connection) is connection
+                return response.status, text
             finally:
-                connection.close()
+                if not is_kept:
+                    connection.close()
+
+        try:
+            answered = None
+            if stays_open and (earlier := _connections.pop(way, None)):
+                with contextlib.suppress(OSError, http.client.HTTPException):  # Vault may have closed it
+                    answered = ask(earlier)
+            status, text = answered or ask(self._connection(authority, authority_text))
         except (OSError, TypeError, http.client.HTTPException) as error:  # TypeError: `cadata` is not ASCII
             hint = "set VAULT_CACERT to its authority's file" if isinstance(error, ssl.SSLError) else None
             raise KeyServiceError(f"{where} cannot be reached: {one_line(error)}", hint=hint) from None
@@ -257,6 +270,18 @@ class Vault:
         right = "read" if body is None else "update"
         hint = f"the token must be valid, and may need `{right}` on {path}" if status == http.client.FORBIDDEN else None
         raise KeyServiceError(f"{where} refuses {path}: {reason}", hint=hint)
+
+    def _connection(self, authority: str | None, authority_text: str | None) -> HTTPConnection:
+        import http.client
+        import ssl
+
+        if _LOOPBACK.fullmatch(self.host) and not (authority or authority_text):
+            return http.client.HTTPConnection(self.host, self.port, timeout=TIMEOUT)
+        context = ssl.create_default_context(cafile=authority or None, cadata=authority_text or None)
+        # Accept the same authorities as Vault's own client. Python's defaults differ between versions.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        return http.client.HTTPSConnection(self.host, self.port, timeout=TIMEOUT, context=context)
 
 
 # PKCS#11 (RFC 7512 for the address).

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -15,7 +16,7 @@ from quorumkit.errors import KeyServiceError
 from quorumkit.model.device_key import DeviceKey
 from quorumkit.util import key_services
 from quorumkit.util.key_services import key_service
-from support.key_services import PIN, needs_softhsm, softhsm_token, softhsm_validator_key
+from support.key_services import PIN, needs_softhsm, needs_vault, running_vault, softhsm_token, softhsm_validator_key
 from support.ports import free_ports
 
 SECRET = bytes(range(32))
@@ -194,6 +195,23 @@ def test_login_with_a_role_serves_many_signatures_until_it_expires(address, tmp_
     assert vault.sign(b"first", 1, namespace) == b"first"
     account.unlink()
     assert vault.sign(b"second", 1, namespace) == b"second"
+
+
+@needs_vault
+def test_signatures_share_a_connection_until_it_fails(tmp_path, monkeypatch):
+    monkeypatch.setattr(key_services, "_connections", connections := {})
+    with running_vault(tmp_path) as vault:
+        monkeypatch.setenv("VAULT_TOKEN", vault.token)
+        key = DeviceKey.at(vault.validator_key())
+        (first,) = (each.sock for each in connections.values())
+        key.sign(b"vote")
+        assert [each.sock for each in connections.values()] == [first]
+        first.shutdown(socket.SHUT_RDWR)
+        key.sign(b"vote")
+        assert [each.sock is first for each in connections.values()] == [False]
+    with pytest.raises(KeyServiceError, match="cannot be reached"):
+        key.sign(b"vote")
+    assert not connections
 
 
 def test_vault_takes_a_token_its_file_or_a_service_account(
