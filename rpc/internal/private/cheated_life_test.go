@@ -467,6 +467,10 @@ func (l *life) settle() {
 
 // checkWayOut checks the fifth promise.
 func (l *life) checkWayOut() {
+	for range 4 { // so that some group lacks more than one run of payloads
+		oneOf(l.consortium, l.cheats).withholdWrite()
+	}
+	l.commit(l.all()...)
 	l.expel()
 	for _, party := range l.cheating() {
 		l.stops[party]()

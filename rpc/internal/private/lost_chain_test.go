@@ -196,3 +196,25 @@ func TestDecisionEndsWithItsChainIfTheStoredHeadIsOlder(t *testing.T) {
 	c.commit(c.all()...)
 	c.wantReceipt(tx, "", c.nodes["A"], c.nodes["C"])
 }
+
+func TestDecisionThatNamesALostBlockDoesNotCount(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	saved := c.commit(c.all()...)
+	c.public(1, nil, box)
+	opening := a.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: c.commit(c.all()...)}, ac, nil)
+	a.NameBlock(t.Context(), opening)
+	c.goBack(saved)
+	a = c.nodes["A"]
+	c.commit(a)
+	for _, isOfThisChain := range []bool{false, true} {
+		if isOfThisChain {
+			a.NameBlock(t.Context(), opening)
+		}
+		c.signedBy(opening, ac...)
+		c.commit(a)
+		if a.Ledger.Registry.Standing(wire.PartiesHash(ac)).WasOpened() != isOfThisChain {
+			t.Fatal(isOfThisChain)
+		}
+	}
+}
