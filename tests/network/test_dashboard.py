@@ -115,6 +115,7 @@ def start_node_from_page(page: Page, dashboard: Dashboard) -> None:
     page.keyboard.press("Escape")
     expect(page.locator("section [role=status]")).to_have_text("Nothing was done.")
     visit(page, f"{dashboard.url}#/node/node2")
+    expect(page.get_by_label("Commands")).to_contain_text("quorumkit node restart node2 -d /")
     page.get_by_role("button", name="Start").click()
     expect(page.locator(".facts .state")).to_have_text("running")
 

@@ -93,8 +93,6 @@ def test_corrupted_keys_are_reported_and_kept(network: RunningNetwork) -> None:
             "does not match the enode",
         ),
         (keystore, b"{", "not a keystore"),
-        (network.node(2) / "node.json", b"{", "not a valid node file"),
-        (network.path / "genesis.json", b"{", "not a valid genesis"),
     ]
     for file, content, message in cases:
         with replaced_content(file, content):
@@ -104,7 +102,11 @@ def test_corrupted_keys_are_reported_and_kept(network: RunningNetwork) -> None:
             assert str(file) in error["message"]
             assert error["hint"]
             assert file.read_bytes() == content
+    genesis = (network.path / "genesis.json").read_bytes()
+    for file in (network.node(2) / "node.json", network.path / "genesis.json"):  # no keys, so `up` writes them again
+        file.write_bytes(b"{")
     network.up()
+    assert (network.path / "genesis.json").read_bytes() == genesis
     network.verify()
 
 
