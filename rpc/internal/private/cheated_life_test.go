@@ -150,6 +150,7 @@ func (l *life) honestStep() {
 		l.writeUndisturbed(pricesBox)
 	case action < 32:
 		l.sendStored()
+	case action < 58 && (slices.Equal(parties, ab) || slices.Equal(parties, abc)): // a write would make an undisturbed group read a cheat's
 	case action < 58 && parties != nil:
 		l.try(party, nil, summing(oneOf(l.consortium, []common.Address{contract, l.contracts[undisturbedBoxes]}), contract, 1), parties)
 	case action < 66 && parties != nil:

@@ -218,3 +218,16 @@ func TestDecisionThatNamesALostBlockDoesNotCount(t *testing.T) {
 		}
 	}
 }
+
+func TestPartyThatWasAddedOnTheLostChainIsLeftWithoutADigest(t *testing.T) {
+	t.Parallel()
+	c, _, _, _ := finalBoxes(t)
+	saved := c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("C", c.contracts[2]))
+	c.agree(c.contracts[2], c.nodes["A"], c.nodes["B"], c.nodes["C"])
+	c.goBack(saved)
+	for range 12 { // past the block of the lost digests
+		c.commit(c.all()...)
+	}
+	c.untilFree(c.nodes["C"])
+}

@@ -229,7 +229,12 @@ func (m *fakeManager) postDigests(request *http.Request) (any, error) {
 	}
 	all := sent.Digests
 	for i, old := range m.sent[:max(sent.Withdraw-1, 0)] {
-		if old.Block > 0 && !slices.ContainsFunc(m.sent[i+1:], func(later tm.Digest) bool { return later.Contract == old.Contract }) {
+		for _, later := range m.sent[i+1:] { // like the real manager, the fake keeps the last digest for each party
+			if later.Contract == old.Contract {
+				old.Parties = wire.Without(old.Parties, later.Parties...)
+			}
+		}
+		if old.Block > 0 && len(old.Parties) > 0 {
 			all = append(all, tm.Digest{Contract: old.Contract, Parties: old.Parties})
 		}
 	}

@@ -98,6 +98,9 @@ func TestRemovalCannotBeAcceptedAfterTheContractWasUsed(t *testing.T) {
 	c.answer(b, address, false)
 	c.set(b, 0, contract, 0, 80, abd...)
 	c.commit(a, b)
+	c.wantHeld(contract, a)
+	c.answer(a, address, false)
+	c.untilFree(a)
 	c.wantValue(contract, 0, 80, a, b)
 	_, err := a.AnswerNotice(t.Context(), address, true)
 	c.wantError(err, "decline the change")
@@ -224,4 +227,45 @@ func TestRemovalThatVersion4HasAppliedLastsThroughARebuild(t *testing.T) {
 	d = c.rebuild("D")
 	c.untilFree(d)
 	c.wantContract(d, c.contracts[1], changes.ContractLeft, ab...)
+}
+
+func TestCheatCannotUseWhatItHasTakenFromARemovedNode(t *testing.T) {
+	t.Parallel()
+	for _, what := range []string{"contract", "chain id"} {
+		t.Run(what, func(t *testing.T) {
+			t.Parallel()
+			c, a, _, _ := finalBoxes(t)
+			g, tx := c.groupAt(a, abd), wire.Transaction{To: &c.contracts[1], Data: write(0, 100), Parties: abd}
+			if what == "chain id" {
+				tx.Signed, _ = c.signWith(g.ChainID, g.FirstNonce, nil, box)
+			}
+			change := c.removedWhileDenied()
+			c.waitsForAnswer(change, c.sendUnchecked(a, tx))
+		})
+	}
+}
+
+func TestNoticeWithoutItsTextHoldsNothing(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	m := removal(d, abd, ab, []string{"D"}, make([]byte, 32))
+	c.signedBy(m, "D")
+	c.commit(c.all()...)
+	g := statedb.GroupLeftBehind(&wire.Proposal{Before: abd}, m.Decision.Proposal).Describe(c.config.ChainID, abd)
+	raw, _ := c.signWith(g.ChainID, g.FirstNonce, nil, box)
+	tx := c.sendUnchecked(d, wire.Transaction{Signed: raw, Parties: abd})
+	c.commit(a)
+	c.wantReceipt(tx, "not signed for the chain id", a)
+}
+
+func TestOneAuthorCannotSuppressANoticeThatAnotherHasSigned(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	attachment := make([]byte, 32)
+	c.signedBy(removal(a, abd, []string{"B", "D"}, ab, attachment), "A")
+	c.signedBy(removal(a, abd, []string{"D"}, ab, attachment), "A", "B")
+	c.commit(d)
+	if kept := d.Ledger.Registry.Unanswered(); len(kept) != 2 {
+		t.Error(kept)
+	}
 }

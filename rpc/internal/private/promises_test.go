@@ -34,6 +34,20 @@ func (n *network) signedBy(m *wire.Motion, signers ...string) {
 	}
 }
 
+// sendUnchecked has a node send a tagged transaction without the checks of an honest sender.
+func (n *network) sendUnchecked(x *Node, t wire.Transaction) common.Hash {
+	n.Helper()
+	t.Version, t.From, t.Gas, t.Seen = wire.Version4, n.account(1), 5_000_000, x.Block()
+	text, _ := t.Encode()
+	own := x.Manager.LastIdentity().Keys[0]
+	hash, err := x.Manager.Send(n.Context(), text, own, wire.Without(t.Parties, own), true)
+	if err != nil {
+		n.Fatal(err)
+	}
+	secret := x.Ledger.Registry.Standing(wire.PartiesHash(t.Parties)).Key
+	return n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, t.From, n.nonces[t.From]))).Hash()
+}
+
 // holdByMarker has D send a tagged marker without a payload.
 func (c *consortium) holdByMarker(parties []string) common.Hash {
 	hash, secret := make([]byte, tm.HashBytes), c.nodes["D"].Ledger.Registry.Standing(wire.PartiesHash(parties)).Key
@@ -398,17 +412,20 @@ func TestRetiredKeyGivesUpTheSecretOnAllNodes(t *testing.T) {
 
 func TestRetiredKeyCannotBlockItsOwnersVote(t *testing.T) {
 	t.Parallel()
-	for _, trick := range []string{"the last number", "the same vote"} {
+	for _, trick := range []string{"the last number", "the same vote", "the last number before the new key"} {
 		t.Run(trick, func(t *testing.T) {
 			t.Parallel()
 			n, b, _ := beforeNewKeys(t, "N")
+			stolen := b.NewMotion(wire.Decision{Kind: wire.VoidVote, Number: math.MaxUint64}, ab, nil)
+			if trick == "the last number before the new key" {
+				n.signedBy(stolen, "A")
+			}
 			x := n.rotate("A", "N", b)
 			n.until("the key is retired", func() bool { n.commit(x, b); return x.Ledger.Registry.AreRetired([]string{"A"}) })
 			group := wire.PartiesHash(ab)
 			hash, secret := make([]byte, tm.HashBytes), b.Ledger.Registry.Standing(group).Key
 			n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, n.account(1), 0)))
 			n.commit(x, b)
-			stolen := b.NewMotion(wire.Decision{Kind: wire.VoidVote, Number: math.MaxUint64}, ab, nil)
 			if trick == "the same vote" {
 				offer, _ := b.Offer(group)
 				stolen, offer.Decision.Number = offer.Motion, 1
@@ -451,4 +468,35 @@ func TestHandoverWithoutTagsCanArriveLateOnANodeThatRebuilds(t *testing.T) {
 	c.until("the write has run", func() bool { r, _ := b.Receipt(tx, written); return r != nil && r.Status == 1 })
 	c.commit(b)
 	c.wantReceipt(tx, "", b)
+}
+
+func TestChainIDOfAGroupWithADeniedPartyCannotBeClaimed(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, offered := c.private(d, 0, nil, box)
+	c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	c.edit("B", hasLeft, a, d)
+	p := &wire.Proposal{Contracts: []common.Address{offered}, Before: []string{"D"}, Add: []string{"A"}, Group: wire.PartiesHash(abd), IsTagged: true}
+	change := crypto.CreateAddress(c.account(1), 0)
+	c.sendUnchecked(d, wire.Transaction{Data: p.Encode(), Parties: ad})
+	c.commit(a)
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{To: &change, Data: statedb.ExtensionVote(true)}, "", nil)
+	c.wantError(err, "claims the chain id")
+}
+
+func TestSignedHashKeepsItsFirstMarkerIfAnotherGroupGetsItsChainID(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	g := c.groupAt(a, abd)
+	raw, hash := c.signWith(g.ChainID, g.FirstNonce, nil, box)
+	first := c.sendUnchecked(d, wire.Transaction{Signed: raw, Parties: abd})
+	c.private(d, 0, nil, box, "A")
+	block := c.commit(c.all()...)
+	a.Store.Db.Set(statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash(ad).Bytes()), block), wire.PartiesHash(abd).Bytes(), nil)
+	c.sendUnchecked(d, wire.Transaction{Signed: raw, Parties: ad})
+	c.commit(a)
+	if marker, _ := a.Marker(hash); marker != first {
+		t.Error(marker, first)
+	}
 }

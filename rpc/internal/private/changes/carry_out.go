@@ -124,7 +124,7 @@ func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, addres
 	}
 	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), statedb.GroupLeftBehind(p, address).FirstNonce(network)}
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		if !p.Concerns(parties) && len(identity.Departed(parties)) == 0 && slices.Contains(taken, g.FirstNonce(network)) {
+		if !p.Concerns(parties) && slices.Contains(taken, g.FirstNonce(network)) && !k.Changes.isSuperseded(parties, p) {
 			return fmt.Errorf("the change would share its nonces with %s: propose it again with --new-chain-id", tm.JoinWithAnd(parties))
 		}
 		return nil

@@ -120,11 +120,21 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 	state, done := c.LatestState()
 	defer done()
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		if g.Origin == p.Group && g != statedb.GroupBefore(p) && len(identity.Departed(parties)) == 0 {
+		if g.Origin == p.Group && g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
 			return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(parties))
 		}
 		return nil
 	})
+}
+
+// isSuperseded reports whether this node's copy of a group may be outdated, so that a change can bring its chain id back. That is so if
+// the group has lost a party, and has no contracts or one of the change's.
+func (c *Changes) isSuperseded(parties []string, p *wire.Proposal) bool {
+	isOfGroup := func(contract common.Address) bool {
+		present, _ := c.Contract(contract)
+		return slices.Equal(present, parties)
+	}
+	return len(c.manager.LastIdentity().Departed(parties)) > 0 && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
 }
 
 // GroupAfter describes the effect of an open proposal on chain ids, for the contracts as they are now.

@@ -209,13 +209,15 @@ func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender str
 	r.machine.Check = nil
 	if wider, isHeld := r.held.First(r.block.Number(), t.Parties); isHeld || len(r.changing)+len(notices) > 0 {
 		before = maps.Clone(before)
-		r.machine.Check = func(g *evm.Overlay) error { return cmp.Or(r.checkReads(g, wider), r.checkReadsForNotice(g, notices)) }
+		r.machine.Check = func(g *evm.Overlay) error {
+			return cmp.Or(r.checkReads(g, wider), r.checkNotices(notices, t, g.View.Visible))
+		}
 	}
 	r.machine.Tracer = r.tracers[c.Tx.Hash()]
 	delete(r.tracers, c.Tx.Hash())
 	ran := statedb.Placed{Transaction: *t, Sender: sender, Marker: c.Tx.Hash(), Index: c.Index}
 	var receipt *wire.Receipt
-	if err = cmp.Or(err, r.checkSignedForNotice(t, notices), r.checkChanging(t, t.To)); err == nil {
+	if err = cmp.Or(err, r.checkNotices(notices, t, nil), r.checkChanging(t, t.To)); err == nil {
 		receipt, err = r.machine.Transaction(r.ctx, r.Results, ran)
 	}
 	if err == errNeedsHeld || err == errNeedsAnswer {

@@ -146,7 +146,7 @@ func (l *Ledger) Ballot(group common.Hash, own []string) (statedb.Ballot, error)
 	b := l.Registry.Ballot(group, own)
 	var promised statedb.Promise
 	_, err := l.Journal.Load(statedb.Key(statedb.PromiseKey, group[:]), &promised)
-	if b.Served = promised.Served; promised.Number > b.Number {
+	if b.Served = promised.Served; promised.IsPending(b) {
 		b.Promised, b.Number = statedb.Reach{Span: promised.Span, IsWide: promised.IsWide}, promised.Number
 	}
 	return b, err

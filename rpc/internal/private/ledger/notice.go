@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -9,7 +8,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 
-	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
@@ -63,44 +61,27 @@ func (r *blockRun) openNotices(c *statedb.Candidate, t *wire.Transaction) ([]sta
 	return open, nil
 }
 
-// checkSignedForNotice fails if a transaction is signed for the chain id that its group has if a notice is true.
-func (r *blockRun) checkSignedForNotice(t *wire.Transaction, open []statedb.Notice) error {
-	for _, n := range open {
-		if t.Signed == nil || !n.IsOpenFor(t.Parties) {
-			continue
-		}
-		leftBehind := statedb.GroupLeftBehind(&wire.Proposal{Before: t.Parties}, n.Content().Proposal)
-		if _, _, err := t.Signer(leftBehind.ChainID(r.machine.Config.ChainID)); err == nil {
-			if present, err := r.State.Group(leftBehind.Parties); present != leftBehind || err != nil { // version 4 has applied such changes by itself
-				return cmp.Or(err, errNeedsAnswer)
-			}
-		}
-	}
-	return nil
-}
-
-// checkReadsForNotice fails if a transaction has used a contract or a chain id that a notice takes from its group. The operator
-// can answer only a notice whose change has arrived, so no other one makes a transaction wait.
-func (r *blockRun) checkReadsForNotice(g *evm.Overlay, open []statedb.Notice) error {
-	t := g.View.Tx
+// checkNotices fails if a transaction uses a contract or a chain id that a notice takes from its group. The operator can answer
+// only a notice whose change has arrived, so no other one makes a transaction wait. visible is nil before the transaction runs.
+func (r *blockRun) checkNotices(open []statedb.Notice, t *wire.Transaction, visible map[common.Address]*statedb.Account) error {
 	for _, n := range open {
 		group, isOwnGroup := wire.PartiesHash(n.Motion.Flagged(wire.FlagBefore)), n.IsOpenFor(t.Parties)
 		var used []common.Address
-		for address, contract := range g.View.Visible {
+		if isOwnGroup && t.To != nil {
+			used = append(used, *t.To)
+		}
+		for address, contract := range visible {
 			if contract != nil && contract.Parties == group {
 				used = append(used, address)
 			}
 		}
-		if !isOwnGroup && used == nil {
+		usesChainID := isOwnGroup && t.GroupChain
+		if used == nil && !usesChainID {
 			continue
 		}
-		p, err := r.ProposalOfNotice(r.ctx, r.manager, n)
-		if err != nil {
+		if p, err := r.ProposalOfNotice(r.ctx, r.manager, n); err != nil {
 			return err
-		} else if p == nil || isOwnGroup && t.To != nil && p.Names(*t.To) { // its sender has not taken the notice for true
-			continue
-		}
-		if slices.ContainsFunc(used, p.Names) || isOwnGroup && p.MovesGroup() && t.GroupChain && t.Signed == nil {
+		} else if p != nil && (slices.ContainsFunc(used, p.Names) || usesChainID && p.MovesGroup()) {
 			return errNeedsAnswer
 		}
 	}

@@ -54,6 +54,10 @@ type voided struct {
 // neither fill the others' stores, nor ever lose its vote.
 const maxVotes = 1000
 
+// maxHonestNumber is more than a node ever gives to a vote. The thief of its key can use the last number, so a new key does not
+// continue from a higher one.
+const maxHonestNumber = 1 << 62
+
 // takesVote reports whether a vote is later than the last one of a signer.
 func (g *openedGroup) takesVote(d *wire.Decided) bool {
 	vote, allowed := d.Content(), maxVotes+(d.At.Block()-g.keys[0].Opened)/maxVotes
@@ -68,7 +72,7 @@ func (g *openedGroup) countVote(d *wire.Decided) {
 	}
 	for _, party := range d.Signers {
 		if vote := d.Content(); vote.Number > g.numbers[party] {
-			if g.counts[party]++; d.IsOwn() {
+			if g.counts[party]++; d.IsOwn() && vote.Number < maxHonestNumber {
 				g.own = max(g.own, vote.Number)
 			}
 			if g.numbers[party], g.open[party] = vote.Number, d; vote.Span == (wire.Span{}) {
@@ -198,6 +202,9 @@ func (r *Registry) Ballot(group common.Hash, own []string) (b Ballot) {
 		return b
 	}
 	b.Voided, b.Number = g.voided, g.own
+	if len(own) > 0 && g.numbers[own[0]] > 0 { // the present key has taken over from the former ones
+		b.Number, own = g.numbers[own[0]], own[:1]
+	}
 	for _, party := range own {
 		if g.open[party] != nil && g.open[party].IsOwn() {
 			b.Open = Reach{g.open[party].Content().Span, g.open[party].Content().IsWide()}
@@ -227,3 +234,6 @@ type Promise struct {
 	// Served is the vote's first step if the node had served that before it lost the payload; see reopenVoided.
 	Served wire.Position `rlp:"optional"`
 }
+
+// IsPending reports whether the chain lacks a vote of the promise. A thief may have driven the numbers so high that they wrap.
+func (p Promise) IsPending(b Ballot) bool { return p.Number > b.Number && p.Number < 2*maxHonestNumber }

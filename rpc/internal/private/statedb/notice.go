@@ -14,7 +14,7 @@ import (
 // others have denied it, so the change is only a notice on its node. If its operator accepts the notice, the change takes effect
 // in its own block, as it did on the other parties' nodes.
 
-// MaxNotices is the number of unanswered notices that the node keeps from one party of a group.
+// MaxNotices is the number of unanswered notices that the node keeps from the same parties of a group.
 const MaxNotices = 100
 
 // takesNotice reports whether a decision that this node has not signed is a new notice. The caller holds the lock.
@@ -25,8 +25,8 @@ func (r *Registry) takesNotice(d *wire.Decided) bool {
 	}
 	unanswered := 0
 	for _, earlier := range r.notices {
-		if earlier.Authors()[0] != authors[0] || !slices.Equal(earlier.Motion.Flagged(wire.FlagBefore), before) {
-			continue // one party must not crowd out another's notice
+		if !slices.Equal(earlier.Authors(), authors) || !slices.Equal(earlier.Motion.Flagged(wire.FlagBefore), before) {
+			continue // one party must not crowd out a notice that another has signed
 		} else if earlier.Content().Change == m.Decision.Change {
 			return false
 		} else if r.answers[earlier.Content().Change] == nil {

@@ -35,8 +35,13 @@ func (s *State) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) {
 		s.Changes[string(g.NonceKey(sender))] = wire.Number(next + 1)
 	}
 	t.From, t.Nonce = sender, nonce
-	s.SetAlias(crypto.Keccak256Hash(t.Signed), t.Marker)
-	return nil, nil
+	// A hash keeps its first receipt, even if a cheat has got another group the same chain id, and repeats the transaction there.
+	hash := crypto.Keccak256Hash(t.Signed)
+	hasRun, err := s.Has(Key(AliasKey, hash[:]))
+	if !hasRun {
+		s.SetAlias(hash, t.Marker)
+	}
+	return nil, err
 }
 
 func (s *State) SetAlias(alias, hash common.Hash) {
