@@ -182,9 +182,9 @@ class NodeStatus:
         """Whether the node is ready and connected to every static peer."""
         return self.ready and (self.peers or 0) >= self.expected_peers
 
-    def line(self) -> str:
-        """The node's state, peers and errors in one line."""
-        text = f"{self.name}: {self.state}, block {self.block if self.block is not None else '-'}, "
+    def line(self, label: str | None = None) -> str:
+        """The node's state, peers and errors in one line, which begins with `label` or with the node's name."""
+        text = f"{label or self.name}: {self.state}, block {self.block if self.block is not None else '-'}, "
         text += f"{self.peers or 0} of {self.expected_peers} peers"
         return "; ".join(filter(None, [text, self.error, self.trouble]))
 

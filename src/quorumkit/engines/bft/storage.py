@@ -27,7 +27,7 @@ _SERVED_RESULTS = DataStore(
     "served-results",
     (SERVED_RESULTS,),
     rf"{SERVED_RESULTS}[:/ ]",
-    caution="; the node then takes its present private results for those that it has served",
+    caution="; the node then cannot notice if its earlier private results have changed",
 )
 _CONSENSUS = DataStore(
     "consensus",

@@ -400,7 +400,7 @@ def peers_missing(statuses: Sequence[NodeStatus]) -> list[Violation]:
     waiting = {status.name for status, problem in problems_in(statuses) if problem.code == NOT_READY}
     explained = waiting - {status.name for status, problem in causes_in(statuses) if problem.code == NOT_READY}
     return [
-        Violation("peers", status.line(), (status.name,), block=status.block)
+        Violation("peers", status.line(label_of(status)), (status.name,), block=status.block)
         for status in statuses
         if not status.complete and status.state != "removed" and not (status.ready and status.name in named)
         if status.name not in explained

@@ -38,7 +38,7 @@ async def repair_node(network: OpenNetwork, name: str, stores: Sequence[StoreNam
     progress(f"waiting until {label} is in sync")
     if not await network.until(is_decided, timeout=SYNC_TIMEOUT, progress=progress):
         raise WaitTimeoutError(
-            f"{label} is not in sync yet: {_of(name, await network.status()).line()}",
+            f"{label} is not in sync yet: {_of(name, await network.status()).line(label)}",
             hint="it goes on by itself, and another repair would start over; see `quorumkit status`",
         )
     await network.call(name, "node_probe", name)

@@ -261,7 +261,8 @@ async def load_overview(
             unreachable[name] = f"{name} runs an earlier Quorumkit, which cannot list private contracts"
     if not answers:
         name, reason = next(iter(unreachable.items()))
-        hint = "see `quorumkit status`; `up --restart` updates nodes"
+        is_earlier = name in found.failures and is_unknown_method(found.failures[name])
+        hint = "run `quorumkit up --restart`, which updates it" if is_earlier else "see `quorumkit status`"
         raise NodeError(reason, hint=hint) from found.failures.get(name)
     order = sorted(answers, key=lambda name: (answers[name].is_behind, -answers[name].block, len(name), name))
     with expecting("private contracts"):

@@ -184,6 +184,12 @@ def test_clock_differences_are_reported(bank: Bank) -> None:
     assert clocks_apart({}) is None
 
 
+def test_member_that_is_not_running_is_called_by_its_name() -> None:
+    (found,) = checking.peers_missing([NodeStatus("node2", state="failed", aliases={"node2": "insurer"})])
+    assert found.text.startswith("insurer: failed")
+    assert found.nodes == ("node2",)
+
+
 def test_differing_validator_sets_are_reported() -> None:
     def status(name: str, count: int | None) -> NodeStatus:
         return NodeStatus(name, state="running", figures={} if count is None else {"validators": count})
