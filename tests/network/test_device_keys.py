@@ -115,10 +115,13 @@ def test_only_validator_continues_by_itself_when_its_device_is_back(tmp_path):
 
 @pytest.mark.slow
 def test_member_of_the_previous_release_accepts_the_votes_of_a_device(tmp_path):
+    """Also after a repair of the device's node."""
     keys = {"validator": signing_program(tmp_path / "device")}
     with running_members(tmp_path, 2, earlier=["bank"], keys=keys) as (bank, insurer):
         bank.on_node("validators add", "insurer", "--force")
         make_block(bank, 1)  # which needs both validators
+        insurer.on_node("node repair", "insurer", "chain", "--yes")
+        make_block(bank, 1)
         assert last_signed(insurer.node(2)) >= bank.height(1) - 1
 
 
@@ -167,9 +170,6 @@ def test_two_of_four_validators_move_into_devices_and_never_vote_twice(tmp_path,
         assert restored.code == 0 and f"its start will use {token!r}" in restored.err, restored.err
         network.up()
         wait_for_votes(network, 1, 2)
-
-        network.on_node("node repair", "node2", "chain", "--yes")
-        wait_for_votes(network, 2)
 
         vault.post("transit/keys/validator/rotate")
         wait_for_votes(network, 2)

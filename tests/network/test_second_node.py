@@ -14,6 +14,7 @@ import aiohttp
 import pytest
 from ruamel.yaml import YAML
 
+from quorumkit.engines.bft.rejoining import PATIENCE
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from support import tutorial
 from support.members import edit_spec, running_members, waiting_for
@@ -43,6 +44,8 @@ class Application:
         self.session, self.url, self.contract, self.key = session, url, contract, AccountKey.fresh()
         self.receipts, self.events, self.subscriptions = [], {}, 0
         self.writing = asyncio.Lock()
+        self.catching_up = 0.0
+        """The time since which a returning node has only waited for its last blocks."""
 
     async def ask_once(self, method, *params, url=None):
         request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
@@ -122,6 +125,8 @@ class Application:
     async def is_ready(self, url):
         with contextlib.suppress(aiohttp.ClientError):
             async with self.session.get(url, headers={"Host": "localhost"}) as response:
+                if not response.ok and "catching up" not in await response.text():
+                    self.catching_up = time.monotonic()
                 return response.ok
         return False
 
@@ -198,6 +203,7 @@ def test_application_continues_while_each_node_is_killed_in_turn(tmp_path):
                 starting = asyncio.create_task(asyncio.to_thread(node.up))
                 while not await application.is_ready(f"http://{hosts[name]}:{health}/readyz"):  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
+                assert time.monotonic() - application.catching_up < PATIENCE / 2, "it has waited for no reason"
                 await application.assert_complete_at(f"http://{hosts[name]}:{rpc}{path}")
             await until(lambda: f"ledger/{name} is UP" in log.read_text())
             await starting

@@ -13,7 +13,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from quorumkit.engines.base import ClientEvents
+from quorumkit.engines.bft.cometbft import CometRpc, round_state
 from quorumkit.engines.bft.light.status_proof import heights_heard
+from quorumkit.engines.bft.paths import RPC_SOCKET
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting
 from quorumkit.model.node_status import REJOINING
@@ -39,14 +41,15 @@ class Rejoining:
         self._is_behind = asyncio.Event()
         self._since: float | None = None
         """The time from which `PATIENCE` counts."""
-        self._goal: int | None = None
-        """The newest block at the previous check. On a busy chain, a node may never have that of the present one."""
+        self._earlier: tuple[int, int | None] | None = None
+        """The peers' height at the previous check, and the node's newest block if it had reached that height. On a
+        busy chain, a node may never have what the present check finds."""
 
     def see_peers(self, count: int) -> None:
         """Notes the number of peers. Call it before the node's state follows from that number."""
         self._has_peers = count > 0
         if not count and self._report.expected_peers:
-            self._since = self._goal = None
+            self._since = self._earlier = None
             self._is_behind.set()
             self._report.publish(REJOINING, "catching up with the other nodes")
 
@@ -62,19 +65,22 @@ class Rejoining:
 
     async def _has_caught_up(self, geth: Rpc) -> bool:
         if not self._has_peers or self._is_fetching():
-            self._since = self._goal = None
+            self._since = self._earlier = None
             return False
         self._since = since = self._since or time.monotonic()
         is_patient = time.monotonic() - since < PATIENCE
-        heights = await heights_heard(self._directory) if is_patient else {}
+        heard = max((await heights_heard(self._directory)).values(), default=None) if is_patient else 0
+        # Not every height has a block, so heights and block numbers cannot be compared.
+        height = round_state(await CometRpc(self._directory / RPC_SOCKET).call("consensus_state")).height
         with expecting("geth: eth_blockNumber"):
             head = int(await geth.call("eth_blockNumber"), 16)
         served, lacks_payload = await self._private_progress() if self._private else (None, False)
-        if self._since is None or (is_patient and (lacks_payload or not heights)):
+        if self._since is None or heard is None or (is_patient and lacks_payload):
             return False
-        newest = max([head, *(height - 1 for height in heights.values())])
-        goal, self._goal = newest if self._goal is None else self._goal, newest
-        return min(head, head if served is None else served) >= min(goal, newest)
+        earlier_heard, earlier_head = self._earlier or (heard, None)
+        has_blocks = height >= min(heard, earlier_heard)
+        self._earlier = heard, head if has_blocks else None
+        return has_blocks and (served is None or served >= (head if earlier_head is None else earlier_head))
 
     async def _private_progress(self) -> tuple[int | None, bool]:
         """Returns the last block whose private transactions have run, and whether a payload is probably on its way.

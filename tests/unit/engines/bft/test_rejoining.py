@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import time
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -21,15 +21,19 @@ pytestmark = pytest.mark.virtual_time
 
 
 class Returning:
-    """A node at block 8, whose peers have block 10."""
+    """A node at block 8, whose peers have block 10. Not every height has a block, so heights are 100 ahead."""
 
     def __init__(self, monkeypatch):
         self.status, network = NodeStatus("node1", expected_peers=3), planned(spec_of(4))
-        self.heard, self.fetches = {"node2": 11, "node3": 0}, False
+        self.heard, self.fetches = {"node2": 110, "node3": 0}, False
         self.geth, self.private = FakeRpc(eth_blockNumber="0x8"), {"block": 8}
         monkeypatch.setattr(rejoining, "heights_heard", AsyncMock(return_value=self.heard))
         monkeypatch.setattr(
             rejoining.IpcRpc, "connect", AsyncMock(return_value=FakeRpc(quorumkit_privateStatus=self.private))
+        )
+        monkeypatch.setattr(rejoining.CometRpc, "call", AsyncMock())
+        monkeypatch.setattr(
+            rejoining, "round_state", lambda _: Mock(height=100 + int(self.geth.answers["eth_blockNumber"], 16))
         )
         self.state = RunningState(self.status, lambda state, error: setattr(self.status, "state", state))
         self.state.begin(record_of(network, network.node(1)))
@@ -77,7 +81,7 @@ async def test_node_that_was_cut_off_catches_up_again(monkeypatch):
     async with returning(monkeypatch) as node:
         node.reach(10)
         assert await node.is_ready_after()
-        node.heard["node2"] = 21
+        node.heard["node2"] = 120
         assert await node.is_ready_after(), "a peer's claim does not take a node out of service"
         node.see_peers(0)
         node.see_peers(1)
