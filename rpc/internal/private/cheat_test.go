@@ -300,7 +300,9 @@ func (c cheat) publishKeptRecord() {
 
 // repeatTransaction sends the data of a marker or a record again, also from a chain that was lost.
 func (c cheat) repeatTransaction() {
-	c.public(c.IntN(2), &wire.MarkerAddress, oneOf(c.consortium, c.published).Data())
+	if len(c.published) > 0 {
+		c.public(c.IntN(2), &wire.MarkerAddress, oneOf(c.consortium, c.published).Data())
+	}
 }
 
 // sendPayload sends a write, a proposal or a vote, with a tagged marker, an untagged one, or an announcement.
