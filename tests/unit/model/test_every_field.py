@@ -34,6 +34,7 @@ SETTINGS: list[tuple[dict[str, Any], tuple[str, ...]]] = [
     ({"identities": "exchanged"}, ("ports", "member", "admission")),
     ({"identities": "exchanged", "member": {}, "rpc.api_keys": True}, ("ports", "member")),
     ({"identities": "exchanged", "member": {"link": LINK}}, ("member.link.",)),
+    ({"identities": "exchanged", "member": {}, "ports.health": 9545}, ("member.health_address",)),
     ({"keys.seal": "command:true"}, ("keys",)),
     ({"backup": SAMPLES["backup"]}, ("backup",)),
     ({"rpc.api_keys": True}, ("rpc.jwt",)),
