@@ -62,6 +62,8 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 			}
 		}
 		switch isFinal := w.At.IsTransaction() && w.At.Block() > g.Cutoff; {
+		case w.Cause == statedb.CauseVote && lastLacking == 0 && w.At != narrow.first.At:
+			// The node withdraws that vote only when the group has got there. A wide vote replaces it, and must not wait for that.
 		case isFinal && w.Lacks():
 			if lastLacking == 0 {
 				wide.first = w
