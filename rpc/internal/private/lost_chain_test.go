@@ -6,6 +6,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -230,4 +231,44 @@ func TestPartyThatWasAddedOnTheLostChainIsLeftWithoutADigest(t *testing.T) {
 		c.commit(c.all()...)
 	}
 	c.untilFree(c.nodes["C"])
+}
+
+// A cheat could publish such a decision again after a restore that has lost what it is about.
+func TestNodeSignsNoDecisionThatNamesTooOldABlock(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	contract, third, saved := c.contracts[1], c.nodes["C"], c.commit(c.all()...)
+	c.set(a, 0, contract, 0, 80, abd...)
+	change, _ := c.propose(a, adding("C", contract))
+	c.commit(c.all()...)
+	c.vote(b, 0, change, statedb.ExtensionVote(true))
+	c.vote(d, 0, change, statedb.ExtensionVote(true))
+	c.commit(c.all()...)
+	c.stops["D"]()
+	c.vote(third, 0, change, statedb.ExtensionVote(true))
+	c.commit(a, b, third)
+
+	p := a.ProposalAt(&change)
+	apply := a.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: saved, Proposal: change, Change: p.ID(change)}, allParties, nil)
+	apply.SetFlag(wire.FlagBefore, abd)
+	apply.SetFlag(wire.FlagAfter, allParties)
+	apply.Decision.Attachment, _ = statedb.Attach(t.Context(), d.Manager, allParties, p.Encode())
+	if a.NameBlock(t.Context(), apply); c.signsForD(apply, "A") {
+		t.Error("A has signed a change that names a block before its approval")
+	}
+	apply.Decision.Block = a.Block()
+	if a.NameBlock(t.Context(), apply); !c.signsForD(apply, honestParties...) {
+		t.Fatal("the change was refused")
+	}
+	c.signedBy(apply, allParties...)
+	h := &statedb.Handover{Proposal: p, Address: change, Block: c.commit(a, b, third)}
+	state, done, _ := a.At(h.Block)
+	digest, _, _ := h.Digest(state)
+	s := &statedb.Snapshot{State: digest}
+	handover := a.NewMotion(wire.Decision{Kind: wire.HandedOver, Block: saved, Change: p.ID(change), Digest: s.Digest()}, allParties, nil)
+	s.AttachTo(t.Context(), d.Manager, handover, h, state)
+	done()
+	if a.NameBlock(t.Context(), handover); c.signsForD(handover, "A") {
+		t.Error("A has signed a handover that names a block before its change")
+	}
 }

@@ -269,3 +269,21 @@ func TestOneAuthorCannotSuppressANoticeThatAnotherHasSigned(t *testing.T) {
 		t.Error(kept)
 	}
 }
+
+// Whether an address counts as an account depends on the nonces, which the change takes along.
+func TestCallToASignerWaitsForTheAnswerToTheNotice(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	g := c.groupAt(a, abd)
+	raw, _ := c.signWith(g.ChainID, g.FirstNonce, &c.contracts[1], write(0, 1))
+	c.relay(a, raw, abd)
+	c.commit(c.all()...)
+	change := c.removedWhileDenied()
+	tx, _ := c.private(a, 0, nil, program.New().Call(nil, c.account(3), 0, 0, 0, 0, 0).Bytes(), abd...)
+	c.commit(a, d)
+	if onD, _ := d.servedReceipt(tx); onD != nil && onD.Status != c.receipt(a, tx).Status {
+		t.Errorf("D serves status %d, and A %d (%s)", onD.Status, c.receipt(a, tx).Status, c.receipt(a, tx).Reason)
+	}
+	c.answer(d, change, true)
+	c.wantNoAlarm(d)
+}

@@ -1,8 +1,8 @@
 package private
 
 import (
+	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -177,68 +177,10 @@ func TestLeavingPartyHoldsOnlyTheContractThatItLeaves(t *testing.T) {
 	c.wantValue(moved, 0, 6, a, b)
 }
 
-// offerInvented has D offer A a contract that never existed, and has A's operator approve that.
-func (c *consortium) offerInvented(at common.Address) (change common.Address, handOver func() error) {
-	c.Helper()
-	a, d := c.nodes["A"], c.nodes["D"]
-	c.private(d, 0, nil, box, "A")
-	c.commit(c.all()...)
-	p := &wire.Proposal{Contracts: []common.Address{at}, Before: []string{"D"}, Add: []string{"A"}, IsTagged: true}
-	change = crypto.CreateAddress(c.account(1), 0)
-	text, _ := (&wire.Transaction{Version: wire.Version4, From: c.account(1), Data: p.Encode(), Parties: ad}).Encode()
-	hash, _ := d.Manager.Send(c.Context(), text, "D", []string{"A"}, true)
-	c.public(1, &wire.MarkerAddress, d.Ledger.Registry.Standing(wire.PartiesHash(ad)).Key.Tagged(hash, wire.MarkerInput(hash, c.account(1), 0)))
-	c.commit(c.all()...)
-	c.vote(a, 0, change, statedb.ExtensionVote(true))
-	c.commit(c.all()...)
-	c.until("A waits for the state", func() bool { held := a.Status().Held; return len(held) == 1 && held[0].Cause == statedb.CauseState })
-	return change, func() error {
-		p = a.ProposalAt(&change)
-		h, state := &statedb.Handover{Proposal: p, Address: change}, statedb.NewState(d.Store.Db, 0)
-		state.AddPart(&statedb.StatePart{Contract: at, Nonce: 1, Code: []byte{0}}, wire.PartiesHash(ad))
-		s := &statedb.Snapshot{State: (&statedb.Takeover{Handover: *h}).DigestOf(state)}
-		m := d.NewMotion(wire.Decision{Kind: wire.HandedOver, Block: d.Block(), Change: p.ID(change), Digest: s.Digest()}, ad, nil)
-		d.NameBlock(c.Context(), m)
-		s.AttachTo(c.Context(), d.Manager, m, h, state)
-		_, err := d.Ask(c.Context(), "A", changes.ConsentMessage{ID: "1", Content: m.Decision.Encode(), Parties: ad})
-		if err == nil {
-			c.signedBy(m, "A", "D")
-			c.untilChange(a, change, ledger.ChangeDone)
-		}
-		return err
-	}
-}
-
-func TestInventedContractDecidesNothingForAnotherGroup(t *testing.T) {
-	t.Parallel()
-	for _, isHandedOverFirst := range []bool{false, true} {
-		t.Run(fmt.Sprint("first=", isHandedOverFirst), func(t *testing.T) {
-			t.Parallel()
-			c, a, b, _ := finalBoxes(t)
-			future := crypto.CreateAddress(c.account(2), 0)
-			_, handOver := c.offerInvented(future)
-			if isHandedOverFirst {
-				if err := handOver(); err != nil {
-					t.Fatal(err)
-				}
-			}
-			created, _ := c.private(a, 2, nil, box, "B")
-			c.commit(c.all()...)
-			c.set(a, 0, future, 0, 80, "B")
-			c.commit(c.all()...)
-			if !isHandedOverFirst {
-				c.wantError(handOver(), "refuses")
-			}
-			c.wantReceipt(created, "", a, b)
-			c.wantValue(future, 0, 80, a, b)
-		})
-	}
-}
-
 func TestNewPartiesEndAChangeWhoseStateCanNeverCome(t *testing.T) {
 	t.Parallel()
 	c, a, _, _ := finalBoxes(t)
-	change, _ := c.offerInvented(common.Address{7})
+	change := c.approvedOffer(&wire.Proposal{Contracts: []common.Address{{7}}, Add: []string{"A"}})
 	c.edit("D", hasLeft, a)
 	c.untilChange(a, change, ledger.ChangeVoid)
 	if held := a.Status().Held; len(held) > 0 {
@@ -339,8 +281,8 @@ func TestWitnessCannotEraseTheContractThatItHasHandedOver(t *testing.T) {
 	t.Parallel()
 	c, a, _, d := finalBoxes(t)
 	contract := crypto.CreateAddress(c.account(2), 0)
-	_, handOver := c.offerInvented(contract)
-	if err := handOver(); err != nil {
+	change := c.approvedOffer(&wire.Proposal{Contracts: []common.Address{contract}, Add: []string{"A"}})
+	if err := c.handOverInvented(change); err != nil {
 		t.Fatal(err)
 	}
 	c.edit("D", hasLeft, a)
@@ -499,4 +441,66 @@ func TestSignedHashKeepsItsFirstMarkerIfAnotherGroupGetsItsChainID(t *testing.T)
 	if marker, _ := a.Marker(hash); marker != first {
 		t.Error(marker, first)
 	}
+}
+
+// signsForD asks for a signature in the name of D, whose node has stopped, and reports whether all have given it.
+func (c *consortium) signsForD(m *wire.Motion, parties ...string) bool {
+	c.Helper()
+	for _, party := range parties {
+		request, answer := changes.ConsentMessage{ID: rand.Text(), Content: m.Decision.Encode(), Parties: m.Parties}, changes.ConsentMessage{}
+		body, _ := json.Marshal(request)
+		c.edit(party, func(to *fakeManager) { to.messages = append(to.messages, tm.Message{From: "D", Body: body}) })
+		c.until(party+" has answered", func() bool {
+			c.Lock()
+			defer c.Unlock()
+			return slices.ContainsFunc(c.managers["D"].messages, func(each tm.Message) bool {
+				answer = changes.ConsentMessage{}
+				return json.Unmarshal(each.Body, &answer) == nil && answer.ID == request.ID
+			})
+		})
+		if answer.Signatures[party] == nil {
+			c.Log(party, "refuses:", answer.Refusal)
+			return false
+		}
+	}
+	return true
+}
+
+func TestPausedGroupGetsNoNewSecret(t *testing.T) {
+	t.Parallel()
+	c, a, b, _ := finalBoxes(t)
+	c.holdByMarker(abd)
+	c.commit(c.all()...)
+	c.stops["D"]()
+	closing := a.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: a.Block(), Number: 1, Span: wire.Span{First: 1, Last: 1}}, abd, ab)
+	a.NameBlock(t.Context(), closing)
+	c.signedBy(closing, "D")
+	kept := a.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: c.commit(a, b), Number: 1}, abd, nil)
+	if a.NameBlock(t.Context(), kept); c.signsForD(kept, ab...) {
+		t.Error("the nodes have signed an opening that D can publish after their vote")
+	}
+}
+
+func TestWideVoteReplacesAnEarlierOneThatTheGroupHasNotReached(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	c.holdByMarker(allParties)
+	c.commit(c.all()...)
+	c.sendUnchecked(d, wire.Transaction{Data: summing(c.contracts[0], c.contracts[1], 1), Parties: abd})
+	next := c.commit(c.all()...) + 1
+	for _, x := range []*Node{a, b} { // as after a vote on a chain that was lost
+		lost := statedb.Promise{Number: 1, Span: wire.Span{First: wire.PositionOf(next, 0), Last: wire.PositionOf(next, wire.LastStep)}}
+		statedb.Save(x.Journal.Db, statedb.Key(statedb.PromiseKey, wire.PartiesHash(abd).Bytes()), lost, nil)
+	}
+	delivered := c.sendUnchecked(d, wire.Transaction{To: &c.contracts[1], Data: write(0, 7), Parties: abd})
+	c.commit(c.all()...)
+	c.holdByMarker(abd)
+	c.commit(c.all()...)
+	c.edit("D", hasLeft, a, b, c.nodes["C"])
+	if held := a.Status().Held; len(held) != 2 || held[0].OtherGroups != 1 || held[1].Cause != statedb.CauseGroup {
+		t.Fatalf("%+v", held)
+	}
+	c.void(a, b, c.nodes["C"])
+	c.untilFree(a, b)
+	c.wantReceipt(delivered, "", a, b)
 }

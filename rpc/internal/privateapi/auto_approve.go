@@ -8,6 +8,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 )
@@ -39,16 +40,22 @@ func (api *API) StartAutoApproval(ctx context.Context) (stop func()) {
 	}
 }
 
+// needsNoOperator reports whether a change only adds others to this node's contracts, and waits for its approval. Anybody can offer
+// this node a contract at the address of one that it has, so the address alone shows nothing.
+func needsNoOperator(change changes.PartyChange) bool {
+	isAddition := len(change.Remove)+len(change.Replace) == 0 && !change.Import
+	return isAddition && change.WasParty && change.State == ledger.ChangeOpen && !change.HasApproved
+}
+
 // approveAdditions votes on the open proposals. voted has the time of this node's last vote on each proposal.
 func (api *API) approveAdditions(ctx context.Context, voted map[common.Address]time.Time) {
 	// A node that runs old blocks again sees proposals that have ended since.
 	if _, err := api.enter(ctx, nil, lists); err != nil {
 		return
 	}
-	changes, _ := api.PartyChanges() // the executor's status has the error
-	for _, change := range changes {
-		isAddition := len(change.Remove)+len(change.Replace) == 0 && !change.Import
-		if change.State != ledger.ChangeOpen || change.HasApproved || !isAddition || !api.isPrivate(change.Contracts[0]) {
+	all, _ := api.PartyChanges() // the executor's status has the error
+	for _, change := range all {
+		if !needsNoOperator(change) || !api.isPrivate(change.Contracts[0]) {
 			delete(voted, change.Address)
 			continue
 		}

@@ -94,3 +94,13 @@ func TestRepeatedVoteSendsNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAPartyApprovesAnAdditionByItself(t *testing.T) {
+	for _, wasParty := range []bool{false, true} {
+		change := changes.PartyChange{State: ledger.ChangeOpen, WasParty: wasParty}
+		change.Add = keys[:1]
+		if needsNoOperator(change) != wasParty {
+			t.Error("a party before the change:", wasParty)
+		}
+	}
+}

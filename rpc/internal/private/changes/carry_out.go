@@ -80,7 +80,8 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	}
 	state, done := k.LatestState()
 	defer done()
-	if outcome, err := state.Slot(address, statedb.OutcomeSlot); outcome != statedb.Approved || err != nil {
+	// The decision must end with a chain that loses the approval, and the node that asks has chosen its block.
+	if outcome, err := statedb.NewState(state.From, m.Decision.Block).Slot(address, statedb.OutcomeSlot); outcome != statedb.Approved || err != nil {
 		return cmp.Or(err, errNotApproved)
 	}
 	if wire.Overlaps(identity.Keys, p.After()) && !k.Registry.Standing(wire.PartiesHash(p.After())).IsFinal() {
@@ -206,7 +207,7 @@ func (k *Keeper) handOver(ctx context.Context, h *statedb.Handover) error {
 // members.
 func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool) error {
 	change, ok := k.Registry.Change(m.Decision.Change)
-	if !ok {
+	if !ok || m.Decision.Block < change.At.Block() { // such a decision would outlast a chain that loses the change
 		return errNotApproved
 	}
 	p, _, err := ledger.ProposalOf(ctx, k.manager, &change.Motion)

@@ -46,6 +46,7 @@ type PartyChange struct {
 	State       string         `json:"state"`
 	IsNotice    bool           `json:"notice,omitempty"` // the other parties have carried it out without this node
 	WasAbsent   bool           `json:"-"`                // the change removes this node without its vote
+	WasParty    bool           `json:"-"`                // this node is a party before the change
 	HasApproved bool           `json:"-"`                // no approval of this node is missing
 	Initiator   common.Address `json:"-"`                // account that proposed, and may cancel
 	Recipient   common.Address `json:"-"`                // if set, the only account that votes for a new party
@@ -148,6 +149,7 @@ func (c *Changes) PartyChanges() ([]PartyChange, error) {
 			Address: address, ChangeRequest: p.Request(), Parties: wire.OrEmpty(p.Before), Proposer: p.Proposer,
 			Approved: wire.Without(p.Voters(), missing...), Missing: wire.OrEmpty(missing), Initiator: p.Initiator, Recipient: p.Recipient,
 			WasAbsent:   wire.Overlaps(c.manager.LastIdentity().Keys, p.Absent()),
+			WasParty:    wire.Overlaps(c.manager.LastIdentity().Keys, p.Before),
 			HasApproved: !wire.Overlaps(c.manager.LastIdentity().Keys, missing),
 		}
 		if change.State, err = now.ChangeState(address, c.manager.LastIdentity()); err != nil {

@@ -140,8 +140,13 @@ func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 			return fmt.Errorf("%s is no member of the network", party)
 		}
 	}
-	if g.WasOpened() {
+	if g.WasOpened() && k.CurrentHolds()[wire.PartiesHash(m.Parties)].At != 0 { // a cheat could keep the opening until after the vote
+		return fmt.Errorf("%w, as the group is paused", statedb.ErrBehind)
+	} else if g.WasOpened() {
 		return nil
+	}
+	if err := k.Changes.checkUnclaimed(identity, m.Parties); err != nil {
+		return err
 	}
 	if err := k.agreement.AwaitCompared(ctx, m.Parties); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
@@ -125,6 +126,32 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 		}
 		return nil
 	})
+}
+
+// checkUnclaimed refuses to open a group whose chain id a dishonest member has given to other parties, with a change that this node
+// has approved and could not check. The two groups would create their contracts at the same addresses. The errors go to the node
+// that asks, so they name no other group.
+func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error {
+	now, done := c.Inspect()
+	defer done()
+	own, err := now.State.Group(wire.PartiesHash(parties))
+	chainID := own.ChainID(c.chain.ChainConfig().ChainID)
+	for address, p := range now.Extensions {
+		if err != nil || p.Group != own.Origin || p.Concerns(parties) || !wire.Overlaps(identity.Keys, p.After()) {
+			continue
+		}
+		change, stateErr := now.ChangeState(address, identity)
+		if err = stateErr; change == ledger.ChangeApproved {
+			return fmt.Errorf("a change of other parties on this node claims the chain id %v, and has to end first", chainID)
+		}
+	}
+	return cmp.Or(err, now.State.EachGroup(identity.Keys, func(g statedb.Lineage, others []string) error {
+		if isAbandoned := now.Sizes[g.Parties] == 0 && len(identity.Departed(others)) > 0; g.Origin == own.Origin && g != own && !isAbandoned {
+			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
+				"remove it from that group's contracts with --new-chain-id", chainID)
+		}
+		return nil
+	}))
 }
 
 // isSuperseded reports whether this node's copy of a group may be outdated, so that a change can bring its chain id back. That is so if

@@ -220,6 +220,9 @@ func (g *Overlay) AddLog(event *types.Log) {
 	}
 }
 
+// HasCreated reports whether the transaction has created a contract at an address, even if it has undone that.
+func (g *Overlay) HasCreated(a common.Address) bool { return g.View.created[a] }
+
 // isGone reports whether the transaction created a contract and then undid the creation or destroyed the contract.
 func (g *Overlay) isGone(a common.Address) bool {
 	return g.View.created[a] && (!g.IsNewContract(a) || g.HasSelfDestructed(a))

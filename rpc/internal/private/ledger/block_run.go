@@ -252,6 +252,9 @@ func (r *blockRun) checkReads(g *evm.Overlay, wider FirstWait) error {
 		if mayAppear := mayLackContracts || wider.At != 0 && g.View.Moved[address]; contract == nil && mayAppear && g.MayHideContract(address) {
 			return errNeedsHeld
 		}
+		if g.HasCreated(address) && r.changing.MayTake(address, t) {
+			return errNeedsHeld
+		}
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -21,6 +22,16 @@ type waitingChanges []FirstWait
 func (all waitingChanges) Precede(p *wire.Proposal) bool {
 	return slices.ContainsFunc(all, func(change FirstWait) bool {
 		return change.MayReplace(p.Before) && slices.ContainsFunc(p.Contracts, change.Names)
+	})
+}
+
+// MayTake reports whether one of the changes may put a contract at an address, so that a transaction's creation there fails. An
+// account's own creation wins if it shows that the witnesses have lied; see State.IsInvented.
+func (all waitingChanges) MayTake(a common.Address, t *wire.Transaction) bool {
+	return slices.ContainsFunc(all, func(change FirstWait) bool {
+		witnesses := wire.Without(change.Before, wire.Without(change.Before, change.After...)...)
+		wins := len(witnesses) > 0 && !wire.Overlaps(witnesses, t.Parties) && a == crypto.CreateAddress(t.From, t.Nonce)
+		return change.Names(a) && !wins
 	})
 }
 

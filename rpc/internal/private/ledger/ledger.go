@@ -258,14 +258,17 @@ func (l *Ledger) GroupFacts(parties []string) (contracts int, isFinal bool) {
 	return l.Size(group), l.Registry.Standing(group).IsFinal()
 }
 
-// CheckNotTaken refuses to take over a contract that this node has in another group, unless that group has lost a party. A node
-// that was removed from it unasked has to accept that first.
+// CheckNotTaken refuses to take over a contract that this node has in another group. A node that was removed from it unasked has to
+// accept that first. Only a node whose key has left, or whose group is not final, may have missed the notice.
 func (l *Ledger) CheckNotTaken(identity *tm.Identity, p *wire.Proposal, contract common.Address) error {
 	parties, err := l.WritableParties(contract)
 	if err != nil || wire.Overlaps(identity.Keys, p.Before) {
 		return nil
 	}
-	if unasked := wire.Without(parties, p.Parties()...); len(identity.Departed(unasked)) < len(unasked) || len(identity.Departed(parties)) == 0 {
+	departed := identity.Departed(parties)
+	getsNotices := wire.Overlaps(identity.Keys, wire.Without(parties, departed...)) && l.Registry.Standing(wire.PartiesHash(parties)).IsFinal()
+	mayBeOutdated := len(departed) > 0 && !getsNotices && wire.Overlaps(parties, p.Before)
+	if !mayBeOutdated || !wire.IsSubset(wire.Without(parties, p.Parties()...), departed) {
 		return fmt.Errorf("this node has %v already, with %s; if they have removed this node from it, approve that change first",
 			contract, tm.JoinWithAnd(parties))
 	}

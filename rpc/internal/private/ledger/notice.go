@@ -61,8 +61,9 @@ func (r *blockRun) openNotices(c *statedb.Candidate, t *wire.Transaction) ([]sta
 	return open, nil
 }
 
-// checkNotices fails if a transaction uses a contract or a chain id that a notice takes from its group. The operator can answer
-// only a notice whose change has arrived, so no other one makes a transaction wait. visible is nil before the transaction runs.
+// checkNotices fails if a transaction uses a contract that a notice takes from its group, or if the notice takes the group's chain
+// id and nonces, which any of its transactions can read. The operator can answer only a notice whose change has arrived, so no
+// other one makes a transaction wait. visible is nil before the transaction runs.
 func (r *blockRun) checkNotices(open []statedb.Notice, t *wire.Transaction, visible map[common.Address]*statedb.Account) error {
 	for _, n := range open {
 		group, isOwnGroup := wire.PartiesHash(n.Motion.Flagged(wire.FlagBefore)), n.IsOpenFor(t.Parties)
@@ -75,13 +76,12 @@ func (r *blockRun) checkNotices(open []statedb.Notice, t *wire.Transaction, visi
 				used = append(used, address)
 			}
 		}
-		usesChainID := isOwnGroup && t.GroupChain
-		if used == nil && !usesChainID {
+		if used == nil && !isOwnGroup {
 			continue
 		}
 		if p, err := r.ProposalOfNotice(r.ctx, r.manager, n); err != nil {
 			return err
-		} else if p != nil && (slices.ContainsFunc(used, p.Names) || usesChainID && p.MovesGroup()) {
+		} else if p != nil && (slices.ContainsFunc(used, p.Names) || isOwnGroup && p.MovesGroup()) {
 			return errNeedsAnswer
 		}
 	}
