@@ -354,7 +354,8 @@ func (n *network) receipt(x *Node, tx common.Hash) *wire.Receipt {
 	n.Helper()
 	receipt, err := x.servedReceipt(tx)
 	if err != nil || receipt == nil {
-		n.Fatalf("receipt %v, error %v", receipt, err)
+		marker, chainErr := n.chain.Client().TransactionReceipt(context.Background(), tx)
+		n.Fatalf("receipt %v, error %v; on the chain: %+v, error %v", receipt, err, marker, chainErr)
 	}
 	return receipt
 }
