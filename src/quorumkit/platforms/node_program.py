@@ -79,6 +79,9 @@ class NodeProgram:
 
     def last_error(self) -> str:
         """Returns the last error in the node program's log, with its remedy."""
+        # A program removes the files that `process` looks for before it writes its error.
+        if exiting := process_writing(self.log_path, _SUBCOMMAND):
+            _ends(exiting, CONTROL_TIMEOUT)
         lines = self.log_path.read_text(encoding="utf-8", errors="replace").strip().splitlines()
         error = next((line for line in reversed(lines) if line.startswith("error: ")), f"see {self.log_path}")
         hint = f" ({lines[-1].removeprefix('  try: ')})" if lines[-2:-1] == [error] and "  try: " in lines[-1] else ""

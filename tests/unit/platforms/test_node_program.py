@@ -87,3 +87,14 @@ def test_program_that_a_killed_command_has_started_is_waited_for(program: NodePr
         poll(program.log_path.read_text, "its start", timeout=60, pause=0.01)
         with program.starting_or_stopping():
             assert program.process().pid == abandoned.pid
+
+
+def test_last_error_is_that_of_a_program_that_is_still_exiting(tmp_path):
+    program = NodeProgram(tmp_path, [], network=tmp_path)
+    program.log_path.write_text("error: an earlier one\n")
+    script = "import sys, time; print(file=sys.stderr, flush=True); time.sleep(0.2); print('error: the key is missing')"
+    command = [sys.executable, "-c", script, "node", "run", "--state"]
+    with program.log_path.open("ab") as log, subprocess.Popen(command, stdout=log, stderr=subprocess.PIPE) as process:
+        process.stderr.readline()
+        assert program.process() is None
+        assert program.last_error() == "the key is missing"
