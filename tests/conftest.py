@@ -7,12 +7,13 @@ import os
 import signal
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from support import evidence, leftovers
 
-# No deadline: the time of an example depends more on the machine's load than on the code.
-settings.register_profile("quorumkit", deadline=None, derandomize=True)
+# No deadline: the time of an example depends more on the machine's load than on the code. Drawing one is not
+# timed either, as in a new clone the first draw parses all our modules for their constants.
+settings.register_profile("quorumkit", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("quorumkit")
 
 # A shell makes background jobs and their children ignore Ctrl-C, so tests of Ctrl-C would wait forever.
