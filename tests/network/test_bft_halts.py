@@ -97,5 +97,10 @@ def test_node_with_a_damaged_database_runs_again_after_the_advice_is_followed(ne
     error = quorumkit("up", network.path).err
     advice = f"quorumkit node repair node2 {store} -d {network.path}"
     assert f"`{advice}`" in error and "created with" not in error, error
-    assert (repaired := run_pasted(advice)).code == 0, repaired.err
+    repaired = run_pasted(advice)
+    # If node2 had voted at the next height when it stopped, it has lost that vote, and two validators need both.
+    if store == "consensus" and "needs a vote that node2 has given and lost" in repaired.err:
+        assert repaired.code == 1 and f"`{REMEDY} -d {network.path}`" in repaired.err
+        repaired = run_pasted(f"{REMEDY} -d {network.path}")
+    assert repaired.code == 0, repaired.err
     network.up("--verify")

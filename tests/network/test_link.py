@@ -137,6 +137,7 @@ def test_certificates_and_proxy_password_change_without_a_restart(tmp_path, requ
         eventually(lambda: ssl.get_server_certificate((host_of(bank), PORT)) == renewed, "the renewal", pause=0.5)
         assert link.is_running()
 
+        quorumkit("check", bank.path, "--timeout", "1")  # its test of the port must leave no connection for the next
         files_for("bank", None)
         until_problem(bank, "link_files", "subject alternative name")
         eventually(lambda: "refuses the certificate" in quorumkit("check", bank.path, "--timeout", "1").out, "advice")

@@ -163,6 +163,8 @@ class ExchangeClient:
         url = f"{'https' if self._tls or route else 'http'}://{through or to}{path}"
         header, body, nonce = seal_request(keys, "POST", path, to_wire(request), now=self._clock())
         headers = {"Authorization": header, "Content-Type": CONTENT_TYPE, "User-Agent": _AGENT}
+        if route and path == PULL_PATH:  # it may test a link's port, and an open connection hides a changed certificate
+            headers["Connection"] = "close"
         timeout = aiohttp.ClientTimeout(total=wait + ANSWER_TIMEOUT, sock_connect=CONNECT_TIMEOUT)
         self.requests += 1
         try:
