@@ -86,33 +86,43 @@ func TestStoredTransactionCanBeSentAgainAfterARestore(t *testing.T) {
 	c.wantValue(contract, 0, 80, c.nodes["A"], c.nodes["B"])
 }
 
+// loseVoteOfA has A vote to void what D withholds, and then restores the chain to a block and A's state from its backup. The
+// function that it returns has D publish the lost vote again, and cast its own.
+func (c *consortium) loseVoteOfA(saved uint64) (repeat func()) {
+	c.Helper()
+	a := c.nodes["A"]
+	c.wait(a, saved)
+	offer, _ := a.Offer(wire.PartiesHash(ad))
+	hash, err := a.Void(c.Context(), offer.ID, true)
+	if err != nil {
+		c.Fatal(err)
+	}
+	c.commit(a)
+	vote, _, _ := c.chain.Client().TransactionByHash(c.Context(), *hash)
+	c.stores["A"] = c.copyOf(c.backups["A"].store)
+	c.goBack(saved)
+	return func() {
+		c.publishRecord(c.Context(), vote.Data(), common.Address{})
+		offer.Decision.Number = 1
+		c.nodes["D"].PublishAlone(c.Context(), offer.Motion)
+	}
+}
+
 func TestVoteDoesNotCountAfterARestoreToItsBlock(t *testing.T) {
 	t.Parallel()
-	c, a, _, d := finalBoxes(t)
+	c, _, _, d := finalBoxes(t)
 	_, contract := c.private(d, 0, nil, box, "A")
 	c.commit(c.all()...)
 	marker := c.withheldWrite(contract)
 	saved := c.commit(c.all()...)
 	c.backUp("A")
-	a = c.nodes["A"]
-	c.wait(a, saved)
-	offer, _ := a.Offer(wire.PartiesHash([]string{"A", "D"}))
-	hash, err := a.Void(t.Context(), offer.ID, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.commit(a)
-	vote, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
-	c.stores["A"] = c.copyOf(c.backups["A"].store)
-	c.goBack(saved)
-	a, d = c.nodes["A"], c.nodes["D"]
+	repeatVote := c.loseVoteOfA(saved)
+	a, d := c.nodes["A"], c.nodes["D"]
 	c.deliver("D", "A")
 	c.untilFree(a, d)
 	c.wantReceipt(marker, "", a)
 	c.wantValue(contract, 0, 80, a)
-	c.publishRecord(t.Context(), vote.Data(), common.Address{})
-	offer.Decision.Number = 1
-	d.PublishAlone(t.Context(), offer.Motion)
+	repeatVote()
 	c.commit(a)
 	c.untilFree(a)
 	c.wantReceipt(marker, "", a)
@@ -120,33 +130,21 @@ func TestVoteDoesNotCountAfterARestoreToItsBlock(t *testing.T) {
 
 func TestLostVoteDoesNotCountIfTheStateIsOlderThanTheChain(t *testing.T) {
 	t.Parallel()
-	c, a, _, d := finalBoxes(t)
+	c, _, _, d := finalBoxes(t)
 	_, contract := c.private(d, 0, nil, box, "A")
 	c.commit(c.all()...)
 	c.backUp("A")
 	c.commit(c.all()...)
 	marker := c.withheldWrite(contract)
 	saved := c.commit(c.all()...)
-	a = c.nodes["A"]
-	c.wait(a, saved)
-	offer, _ := a.Offer(wire.PartiesHash([]string{"A", "D"}))
-	hash, err := a.Void(t.Context(), offer.ID, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.commit(a)
-	vote, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
-	c.stores["A"] = c.copyOf(c.backups["A"].store)
-	c.goBack(saved)
-	a, d = c.nodes["A"], c.nodes["D"]
+	repeatVote := c.loseVoteOfA(saved)
+	a, d := c.nodes["A"], c.nodes["D"]
 	c.commit(a)
 	c.deliver("D", "A")
 	c.untilFree(a, d)
 	c.wantReceipt(marker, "", a)
 	c.wantValue(contract, 0, 80, a)
-	c.publishRecord(t.Context(), vote.Data(), common.Address{})
-	offer.Decision.Number = 1
-	d.PublishAlone(t.Context(), offer.Motion)
+	repeatVote()
 	c.commit(a)
 	c.wantNoAlarm(a)
 	c.wantReceipt(marker, "", a)

@@ -238,7 +238,7 @@ class NetworkSpec(Part):
 
     @property
     def health_bind(self) -> Endpoint | None:
-        """Where the node program serves `/readyz` and its other pages; None if the spec has no port for them."""
+        """The endpoint of `/readyz` and the node program's other pages; None if the spec has no port for them."""
         address = (self.member and self.member.health_address) or LOOPBACK
         return Endpoint(address, self.ports.health) if self.ports.health else None
 
