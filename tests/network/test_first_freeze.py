@@ -12,7 +12,8 @@ from support.networks import brought_up, eventually
 pytestmark = [pytest.mark.network, pytest.mark.slow]
 
 
-def test_node_starts_although_only_some_tables_were_flushed(bft, tmp_path: Path) -> None:
+@pytest.mark.parametrize("late", ["hashes", "hashes headers bodies receipts"])
+def test_node_starts_although_only_some_tables_were_flushed(bft, tmp_path: Path, late: str) -> None:
     with brought_up(tmp_path / "net", "-n", "1") as network:
         chain, before = network.node(1) / "data/geth/chaindata", tmp_path / "before"
         eventually(lambda: network.height() >= 3, "some blocks")
@@ -24,11 +25,12 @@ def test_node_starts_although_only_some_tables_were_flushed(bft, tmp_path: Path)
         eventually(lambda: (chain / hashes).read_bytes() != unflushed, "the first blocks are in the freezer")
         network.down()
 
-        # The database is as before the move, and all tables but one are flushed.
+        # The database is as before the move, and the late tables are not flushed.
         crashed = before / chain.relative_to(network.node(1))
         shutil.rmtree(crashed / "ancient/chain")
         shutil.copytree(chain / "ancient/chain", crashed / "ancient/chain")
-        (crashed / hashes).write_bytes(unflushed)
+        for table in late.split():
+            (crashed / f"ancient/chain/{table}.meta").write_bytes(unflushed)
         shutil.rmtree(network.node(1))
         before.rename(network.node(1))
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 _NEVER_PRUNED = ("hashes", "headers")
 _TABLES = (*_NEVER_PRUNED, "bodies", "receipts")
+"""Tables that every version has. Another one, such as `bals`, is also empty after an upgrade that adds it."""
 
 # A table's file `.meta` is the RLP of its version, its first item, and the flushed bytes of its index.
 _VERSION, _ZERO = b"\x02", b"\x80"
@@ -26,13 +27,11 @@ def clear_unfinished_freezer(chain: Path) -> None:
     """Removes the freezer of the database `chain` if only some of its tables have got their first blocks."""
     freezer, aside = chain / "ancient/chain", chain / "ancient/unfinished"
     shutil.rmtree(aside, ignore_errors=True)
-    try:
-        notes = {name: (freezer / f"{name}.meta").read_bytes()[:4] for name in _TABLES}
-    except FileNotFoundError:
+    notes = {path.stem: path.read_bytes()[:4] for path in freezer.glob("*.meta")}
+    if any(notes.get(name, b"")[1:2] != _VERSION for name in _TABLES):
         return
-    if any(note[1:2] != _VERSION for note in notes.values()):
-        return
-    is_uneven = len({note in _EMPTY for note in notes.values()}) > 1
+    has_blocks = any(note[1:2] == _VERSION and note not in _EMPTY for note in notes.values())
+    is_uneven = has_blocks and any(notes[name] in _EMPTY for name in _TABLES)
     has_failed = any(notes[name][2:3] != _ZERO for name in _NEVER_PRUNED)  # geth has tried its own repair
     if (is_uneven or has_failed) and all(each.stat().st_size <= _MAX_INDEX_SIZE for each in freezer.glob("*.?idx")):
         freezer.rename(aside)  # in one step, as this may be interrupted too

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -31,3 +32,15 @@ def test_freezer_is_removed_only_if_its_first_move_was_interrupted(tmp_path: Pat
     (freezer / "headers.cidx").write_bytes(bytes(6 * (blocks + 1)))
     clear_unfinished_freezer(tmp_path)
     assert [each.name for each in freezer.parent.iterdir()] == (["chain"] if stays else [])
+
+
+def test_freezer_is_removed_whichever_tables_were_flushed_first(tmp_path: Path):
+    """geth flushes them in a random order. Only `bals` may stay empty, as an upgrade adds that table."""
+    tables = ("hashes", "headers", "bodies", "receipts", "bals")
+    for notes in product((EMPTY, FULL), repeat=len(tables)):
+        freezer = tmp_path / "ancient/chain"
+        freezer.mkdir(parents=True, exist_ok=True)
+        for name, note in zip(tables, notes, strict=True):
+            (freezer / f"{name}.meta").write_bytes(bytes.fromhex(note))
+        clear_unfinished_freezer(tmp_path)
+        assert freezer.exists() == (FULL not in notes or EMPTY not in notes[:-1]), notes
