@@ -35,6 +35,7 @@ from quorumkit.tm.sharing import Sharing
 from quorumkit.tm.store import Store
 from quorumkit.tm.wire import (
     HASH_BYTES,
+    MAX_BODY,
     MAX_HASHES,
     PREFIX_SIZES,
     decode_payload,
@@ -69,7 +70,8 @@ _MAX_MISSING = 10_000
 _FETCH_BATCH = 200
 _FETCH_BYTES = 1024 * 1024
 """Size after which a response takes no further payloads."""
-_MAX_RESPONSE = 8 * 1024 * 1024
+_MAX_RESPONSE = (_FETCH_BYTES + 2 * MAX_BODY) * 3 // 2
+"""Room for that size and one more bundle of two payloads, in Base64."""
 
 log = logging.getLogger(__name__)
 

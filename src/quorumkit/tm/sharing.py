@@ -28,7 +28,7 @@ from quorumkit.tm.parties import Parties
 from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.signatures import is_signed_by
 from quorumkit.tm.store import Store
-from quorumkit.tm.wire import HASH_BYTES, EncryptedPayload
+from quorumkit.tm.wire import HASH_BYTES, MAX_BODY, EncryptedPayload
 
 _INDEXED = "indexed"
 """Setting in the store: number of the last payload whose parties are in the index."""
@@ -107,6 +107,7 @@ class Sharing:
         """
         opened = self._open_received(payload)
         await self._check(opened)
+        self._check_party_list(opened)
         await self._put(opened)
 
     async def accept_fetched(self, bundle: Sequence[EncryptedPayload], source: bytes) -> None:
@@ -122,7 +123,7 @@ class Sharing:
             return
         if len(bundle) != 2 or bundle[1].hash != party_list.payload_hash:
             raise RefusedError("a list of parties came without its payload")
-        bare = self.open(bundle[1], [first.origin])
+        bare = self.open(_checked(bundle[1]), [first.origin])
         if bare.origin != first.origin or bare.holders != first.holders or not bare.content.is_bare:
             raise RefusedError("a list of parties does not belong to its payload")
         await self._store.put_with_holder(bare.encrypted, self._other_end(bare))
@@ -140,9 +141,17 @@ class Sharing:
         return member not in self._store.holders(stored.hash) and self.open(stored).content.is_bare
 
     def _open_received(self, payload: EncryptedPayload) -> Opened:
-        if len(payload.recipient_boxes) != 1:
-            raise BadRequestError("a payload is pushed with the box of one recipient")
-        return self.open(payload, self._parties.keys())
+        return self.open(_checked(payload), self._parties.keys())
+
+    def _check_party_list(self, opened: Opened) -> None:
+        """Refuses a list of parties that would replace or hide what this node has under the same name."""
+        if (party_list := opened.content.party_list) is None or self._store.get(opened.encrypted.hash):
+            return
+        bare = self._open_stored(self._store.get(party_list.payload_hash), [opened.origin])
+        others = filter(None, map(self._open_stored, self._store.named(party_list.name)))
+        if (bare and not self._may_relay(opened, bare)) or any(each.content.labelled for each in others):
+            name = self._parties.describe(self._other_end(opened))
+            raise RefusedError(f"{name} sends a list of parties for a payload that it does not have")
 
     async def _check(self, opened: Opened, source: bytes | None = None) -> None:
         """`source` is the member that this node has fetched the payload from."""
@@ -289,3 +298,12 @@ class Sharing:
             return self.open(stored, origins) if stored else None
         except PayloadNotFoundError:  # its key pair is not in tm.conf any more
             return None
+
+
+def _checked(payload: EncryptedPayload) -> EncryptedPayload:
+    """Refuses a payload that this node could not pass on, as it would then run here and not on the other parties."""
+    if len(payload.recipient_boxes) != 1:
+        raise BadRequestError("a payload is pushed with the box of one recipient")
+    if len(payload.cipher_text) > MAX_BODY:
+        raise BadRequestError(f"the payload has {len(payload.cipher_text)} bytes; a node takes {MAX_BODY}")
+    return payload

@@ -13,12 +13,13 @@ import pytest
 from quorumkit.model.tm_keys import generate_key_pair, parse_public_key
 from quorumkit.tm import enclave as enclave_module
 from quorumkit.tm import recovery, server, sharing
-from quorumkit.tm.content import PartyList, encode_party_list
+from quorumkit.tm.content import Labelled, PartyList, encode_party_list
 from quorumkit.tm.enclave import for_recipient
 from quorumkit.tm.errors import RefusedError
 from quorumkit.tm.members import render_members
 from quorumkit.tm.public_api import public_api
 from quorumkit.tm.signatures import Signer, is_signed_by
+from quorumkit.tm.wire import MAX_BODY
 from support.payloads import (
     TRANSACTION,
     b64,
@@ -202,11 +203,47 @@ async def test_outsider_gets_no_bare_payload_by_writing_a_list_of_parties(tmp_pa
         content = encode_party_list(PartyList(key, TRANSACTION, everybody))
         for party, origin in itertools.product((first, second), (first, outsider)):
             forged = forge(outsider, origin, party, content)
-            await party.manager.accept(forged)
+            await party.manager._store.put_named(forged, key + TRANSACTION)  # as if it had come before the payload
             assert party.manager._sharing.bundle_for(forged.hash, everybody[2]) == []
             assert party.manager._sharing.bundle_for(key, everybody[2]) == []
             assert party.manager._sharing.part_for(party.manager.receive(key)[1], everybody[2]) is None
             assert for_recipient(party.manager.receive(key)[1], everybody[2]) is None
+
+
+async def test_outsider_cannot_hide_or_replace_what_is_stored_under_a_name(tmp_path):
+    """Both hashes of the name are on the chain, and a final group needs the list for each rebuild."""
+    async with network(tmp_path, 3) as (first, second, outsider):
+        await compared(first, second, outsider)
+        key = (await post(first, "/storeraw", {"payload": b64(b"bare")}))["key"]
+        assert (await send_signed(first, key, second))[0] == 200
+        own, other = parse_public_key(first.key), parse_public_key(outsider.key)
+        await second.manager.send_labelled(bytes(32), b"state", parse_public_key(second.key), [own])
+        for name in (base64.b64decode(key) + TRANSACTION, Labelled(bytes(32), b"").name(parse_public_key(second.key))):
+            [expected] = await received(first, [b64(name)])
+            content = encode_party_list(PartyList(name[:64], name[64:], tuple(sorted((own, other)))))
+            for origin in (first, outsider):
+                with pytest.raises(RefusedError, match="list of parties"):
+                    await first.manager.accept(forge(outsider, origin, first, content))
+            assert expected and await received(first, [b64(name)]) == [expected]
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+async def test_node_takes_only_a_payload_that_it_can_pass_on(tmp_path, excess):
+    cheat, holder, victim = places(tmp_path, 3)
+    async with running(cheat, holder) as (first, second):
+        own, to = parse_public_key(cheat.key), [parse_public_key(holder.key)]
+
+        def padded(size):
+            content = first.manager._signed(transaction(cheat, holder, victim, version=4) + b" " * size, own)
+            return first.manager.enclave.encrypt(content, own, to)
+
+        large, small = padded(MAX_BODY - len(padded(0).cipher_text) + excess), padded(1)
+        await first.manager._store.put(large, small, is_whole=True)
+        await post(second, "/compare", {"parties": [cheat.key]})
+        await until(lambda: second.manager._store.get(small.hash))
+    async with running(holder, victim) as (second, third):
+        await until(lambda: third.manager._store.get(small.hash))
+        assert [bool(each.manager._store.get(large.hash)) for each in (second, third)] == [not excess] * 2
 
 
 async def test_first_complete_list_of_recipients_is_final(tmp_path, monkeypatch):
