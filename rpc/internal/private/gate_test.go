@@ -19,6 +19,7 @@ import (
 	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/privateapi"
+	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
 // What an answer rests on.
@@ -138,14 +139,23 @@ type served struct {
 	tableAt func(path string) *methods.Table
 }
 
-func serve(t *testing.T, state string) served {
-	s := private.NewScene(t, state)
+func init() {
+	private.OpenPort = func(t *testing.T, x *private.Node, socket string) private.Port {
+		s := serveScene(t, private.Scene{Node: x, Geth: socket})
+		return func(method, params string) gjson.Result { return s.answer("/", method, params) }
+	}
+}
+
+func serve(t *testing.T, state string) served { return serveScene(t, private.NewScene(t, state)) }
+
+func serveScene(t *testing.T, s private.Scene) served {
 	client := geth.NewClient(s.Geth)
 	table := methods.NewTable(client, true)
 	box, err := outbox.Open(client, outbox.Settings{Directory: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
+	box.SyncTimeout = rpctest.Patience
 	box.Register(table)
 	api := privateapi.New(s.Node, client, box)
 	api.Register(table)
@@ -157,11 +167,15 @@ func (s served) ask(path, method, params string) gjson.Result {
 		filter := s.ask(path, "eth_newFilter", `[{"fromBlock":"NUMBER","address":"CONTRACT"}]`)
 		params = strings.Replace(params, "FILTER", filter.Get("result").Str, 1)
 	}
-	req, _ := jsonrpc.NewRequest(method)
-	req.Params = []byte(strings.NewReplacer(
+	return s.answer(path, method, strings.NewReplacer(
 		"CONTRACT", s.Contract.Hex(), "PUBLIC", s.Public.Hex(), "MARKER", s.Marker.Hash().Hex(), "BLOCK", s.Block.Hash().Hex(),
 		"PAYLOAD", hexutil.Encode(s.Marker.Data()), "NUMBER", hexutil.EncodeBig(s.Block.Number()),
 	).Replace(params))
+}
+
+func (s served) answer(path, method, params string) gjson.Result {
+	req, _ := jsonrpc.NewRequest(method)
+	req.Params = []byte(params)
 	return gjson.ParseBytes(s.tableAt(path).Answer(context.Background(), req, []string{"eth", "debug"}))
 }
 

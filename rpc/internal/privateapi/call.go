@@ -87,7 +87,7 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 			return nil, errCannotSee(contract, "a call without recipient and parties", "a private URL")
 		}
 		return nil, nil
-	case call.To == nil, len(data) == 0 && !api.isPrivate(*call.To):
+	case call.To == nil, len(data) == 0 && req.Method == "eth_estimateGas" && !api.isPrivate(*call.To): // a transfer
 		return nil, nil
 	case *call.To == multicall3 && req.Method != "eth_estimateGas":
 		return api.routeMulticall(data, runPrivately), nil

@@ -149,9 +149,11 @@ func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMes
 // privateResult returns the executor's receipt for one of geth's, or nil if this node is no party. The view is nil if the
 // executor has never seen the transaction.
 func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wire.Receipt, *ledger.View, error) {
-	fields := gjson.GetManyBytes(public, "transactionHash", "to")
+	fields := gjson.GetManyBytes(public, "transactionHash", "to", "status", "logs.0")
 	hash, to, block := common.HexToHash(fields[0].Str), common.HexToAddress(fields[1].Str), blockOf(public)
-	if api.public.Contains(to) && !api.isPrivate(to) {
+	// Public code has run if a call has failed or has logs. Any other sign of that could change, and the receipt with it.
+	isCall := fields[1].Str != "" && to != wire.MarkerAddress
+	if isCall && (fields[2].Str == "0x0" || fields[3].Exists()) {
 		return nil, nil, nil
 	}
 	scope := ledger.Scope{Transaction: &hash}
@@ -168,11 +170,21 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wir
 		}
 	}
 	receipt, err := view.Receipt(hash, block)
-	if receipt == nil && err == nil && api.isPrivate(to) {
-		receipt, err = api.unannounced(ctx, view, public)
-		view = nil
+	if receipt != nil || err != nil || !isCall {
+		return receipt, view, err
 	}
-	return receipt, view, err
+	if !api.isPrivate(to) { // a payload that is missing may have created a contract there
+		if _, err := api.gate.Enter(ctx, block, addresses(to), 0); err == ledger.ErrPublic {
+			return nil, nil, nil
+		} else if err != nil {
+			if has, failure := api.hasHashAsData(ctx, hash); !has || failure != nil {
+				err = failure
+			}
+			return nil, nil, err
+		}
+	}
+	receipt, err = api.unannounced(ctx, view, public)
+	return receipt, nil, err
 }
 
 // hasHashAsData reports whether the data of a transaction may be the hash of a payload.

@@ -32,10 +32,16 @@ func (api *API) sendRaw(req *jsonrpc.Request) (methods.Handler, error) {
 	if !api.AllowUnprotected && !tx.Protected() {
 		return nil, errors.New("only replay-protected (EIP-155) transactions allowed over RPC") // geth's text
 	}
-	if req.Method == "eth_sendRawTransaction" || !isMarker(tx.To()) {
+	mayBePrivate := isMarker(tx.To()) || len(tx.Data()) == payloadHashLength && tx.Type() != types.BlobTxType
+	if req.Method == "eth_sendRawTransaction" || !mayBePrivate {
 		return api.routePublic(tx.To(), tx.Data())
 	}
 	return api.outbox.Sync(req, tx.Hash(), api.receiptOf, func(ctx context.Context) (common.Hash, error) {
+		if !isMarker(tx.To()) {
+			if err := api.checkPublicTarget(ctx, tx.To(), tx.Data()); err != nil {
+				return common.Hash{}, err
+			}
+		}
 		return api.outbox.Send(ctx, &outbox.Draft{Signed: tx})
 	})
 }

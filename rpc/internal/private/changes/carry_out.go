@@ -117,6 +117,17 @@ func (k *Keeper) checkNoneTaken(p *wire.Proposal) error {
 	return nil
 }
 
+// checkNoneComing lets the handovers of one address take turns, in the order of their changes. A party can keep this node's
+// signature back, and would otherwise replace the contract that the other handover has brought meanwhile.
+func (k *Keeper) checkNoneComing(change statedb.DecidedChange, p *wire.Proposal) error {
+	now, release := k.Inspect()
+	defer release()
+	if !wire.Overlaps(change.Own, p.Before) && (now.State.Block < change.At.Block() || now.Changing.HaveBefore(change.Step(), p)) {
+		return fmt.Errorf("%w, as an earlier change may bring one of the contracts", statedb.ErrBehind)
+	}
+	return nil
+}
+
 // checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces.
 func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, address common.Address) error {
 	identity, network := k.manager.LastIdentity(), k.chain.ChainConfig().ChainID
@@ -231,7 +242,9 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 		return fmt.Errorf("the parties' states differ at block %d", h.Block)
 	}
 	if change.Handover == nil && expected != (common.Hash{}) { // another group may have got one of the addresses since the change
-		if err := k.checkNoneTaken(p); err != nil {
+		if err := k.checkNoneComing(change, p); err != nil {
+			return err
+		} else if err := k.checkNoneTaken(p); err != nil {
 			return localError{err}
 		}
 	}

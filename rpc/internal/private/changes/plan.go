@@ -241,7 +241,7 @@ func (c *Changes) UpgradeExtension(ctx context.Context, identity *tm.Identity, e
 		return nil, err
 	}
 	for address, other := range open {
-		if other.Names(contract) && len(identity.Departed(other.Voters())) == 0 {
+		if other.Names(contract) && slices.Equal(other.Before, p.Before) && len(identity.Departed(other.Voters())) == 0 {
 			return nil, statedb.ErrUnderWay(address)
 		}
 	}

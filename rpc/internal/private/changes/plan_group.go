@@ -155,13 +155,13 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 }
 
 // isSuperseded reports whether this node's copy of a group may be outdated, so that a change can bring its chain id back. That is so if
-// the group has lost a party, and has no contracts or one of the change's.
+// the group may have removed this node, and has no contracts or one of the change's.
 func (c *Changes) isSuperseded(parties []string, p *wire.Proposal) bool {
 	isOfGroup := func(contract common.Address) bool {
 		present, _ := c.Contract(contract)
 		return slices.Equal(present, parties)
 	}
-	return len(c.manager.LastIdentity().Departed(parties)) > 0 && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
+	return c.MayHaveMissedRemoval(c.manager.LastIdentity(), parties) && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
 }
 
 // GroupAfter describes the effect of an open proposal on chain ids, for the contracts as they are now.

@@ -87,7 +87,7 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	// The other members may have ended a wide vote while this node was denied.
 	joined := slices.IndexFunc(ended, func(m *wire.Motion) bool {
 		return m.Decision.IsWide() && !wire.Overlaps(m.Voters(), identity.Keys) && wire.IsSubset(wire.Without(g.Parties, append(m.Voters(), absent...)...), identity.Keys) &&
-			len(identity.Departed(m.Voters())) == 0
+			len(m.Voters()) > 0 && len(identity.Departed(m.Voters())) == 0
 	})
 	if lastLacking != 0 && joined >= 0 {
 		wide.Decision.Flags = ended[joined].Decision.Flags

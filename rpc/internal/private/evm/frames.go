@@ -146,9 +146,8 @@ func (g *Overlay) enterCreation(from, to common.Address) {
 func (g *Overlay) displaces(creator, a common.Address) bool {
 	v := g.View
 	own := v.registry.Standing(v.group)
-	mayBeOldChild := must(statedb.NewState(v.private.From, own.Cutoff).Has(statedb.Key(statedb.AccountKey, creator[:])))
-	isInvented := must(v.private.IsInvented(a, v.Tx.Parties)) && len(g.inheritedWitnesses(a)) == 0
-	return own.NeedsTagsIn(v.private.Block+1) && !mayBeOldChild && (isInvented || !must(v.registry.IsProtected(v.private, a)))
+	return own.NeedsTagsIn(v.private.Block+1) && !must(v.private.MayBeOldChild(a, creator, own.Cutoff)) &&
+		(must(v.private.IsInvented(a, v.Tx)) || !must(v.registry.IsProtected(v.private, a)))
 }
 
 // inheritedWitnesses returns the witnesses of the existing contract that a new contract descends from.

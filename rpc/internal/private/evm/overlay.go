@@ -181,6 +181,9 @@ func (g *Overlay) SetCode(a common.Address, code []byte, reason tracing.CodeChan
 }
 
 func (g *Overlay) CreateContract(a common.Address) {
+	if !g.hooked && g.View.Tx.Version >= wire.Version4 { // a handover can pass any address off as an account; see noCode
+		panic(needHooks{})
+	}
 	g.View.created[a] = true
 	g.StateDB.CreateContract(a)
 	// Ether that was sent to the address belongs to the public account.

@@ -220,6 +220,9 @@ func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender str
 	if err = cmp.Or(err, r.checkNotices(notices, t, nil), r.checkChanging(t, t.To)); err == nil {
 		receipt, err = r.machine.Transaction(r.ctx, r.Results, ran)
 	}
+	if err == nil && receipt.Contract != nil && r.changing.MayTake(*receipt.Contract, t) { // a proposal, which the EVM does not run
+		err = errNeedsHeld
+	}
 	if err == errNeedsHeld || err == errNeedsAnswer {
 		step := c.Step(group)
 		if r.State.Changes, step.Cause = before, statedb.CauseGroup; err == errNeedsAnswer {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -29,10 +28,14 @@ func (all waitingChanges) Precede(p *wire.Proposal) bool {
 // account's own creation wins if it shows that the witnesses have lied; see State.IsInvented.
 func (all waitingChanges) MayTake(a common.Address, t *wire.Transaction) bool {
 	return slices.ContainsFunc(all, func(change FirstWait) bool {
-		witnesses := wire.Without(change.Before, wire.Without(change.Before, change.After...)...)
-		wins := len(witnesses) > 0 && !wire.Overlaps(witnesses, t.Parties) && a == crypto.CreateAddress(t.From, t.Nonce)
-		return change.Names(a) && !wins
+		remaining := wire.Without(change.Before, wire.Without(change.Before, change.After...)...)
+		return change.Names(a) && !statedb.Refutes(t, a, remaining)
 	})
+}
+
+// HaveBefore reports whether one of the changes before a position names a contract of a proposal.
+func (all waitingChanges) HaveBefore(at wire.Position, p *wire.Proposal) bool {
+	return slices.ContainsFunc(all, func(change FirstWait) bool { return change.At < at && slices.ContainsFunc(p.Contracts, change.Names) })
 }
 
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.

@@ -247,16 +247,16 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 	if existed, err := statedb.NewState(a.Store.Db, block).Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
 		return err
 	}
-	first, err := a.Store.FirstBlockOf(contract)
+	first, err := statedb.FirstBlockOf(a.Store.Db, contract)
 	for address, p := range a.Extensions {
 		if err != nil || !p.Names(contract) {
 			continue
 		}
-		_, changed, failure := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.SlotKey, address[:], statedb.OutcomeSlot[:]), first)
+		outcome, changed, failure := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.SlotKey, address[:], statedb.OutcomeSlot[:]), first)
 		if change, ok := a.Registry.Change(p.ID(address)); ok {
-			changed = change.At.Block()
+			outcome, changed = statedb.Approved[:], change.At.Block()
 		}
-		if err = failure; changed == first {
+		if err = failure; changed == first && common.BytesToHash(outcome) == statedb.Approved {
 			return refusal(ReasonNoHistory, "this node got the private contract %v in block %d, and does not have its earlier states", contract, first)
 		}
 	}
@@ -265,11 +265,16 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 
 // judgeImports refuses if this node has imported one of some contracts, or any if none is named.
 func (a *Agreement) judgeImports(named []common.Address) error {
-	for _, p := range a.Extensions {
-		for _, contract := range p.Contracts[:min(len(p.Imports), len(p.Contracts))] {
-			if a.Contracts[contract] != nil && (len(named) == 0 || slices.Contains(named, contract)) {
-				return refusal(ReasonNoHistory, "the private contract %v came from another chain", contract)
-			}
+	isNamed := func(contract common.Address) bool { return len(named) == 0 || slices.Contains(named, contract) }
+	for address, p := range a.Extensions {
+		first := slices.IndexFunc(p.Contracts, isNamed)
+		if !p.IsImport() || first < 0 {
+			continue
+		}
+		if effect, err := statedb.NewState(a.Store.Db, a.Head.Number).Effect(p, address); err != nil {
+			return err
+		} else if effect == statedb.Applied {
+			return refusal(ReasonNoHistory, "the private contract %v came from another chain", p.Contracts[first])
 		}
 	}
 	return nil

@@ -96,7 +96,7 @@ func (r *Reader) Results(block uint64) (statedb.Block, error) {
 func (r *Reader) Creation(a common.Address) (*common.Hash, error) {
 	r.lock.RLock()
 	defer r.lock.RUnlock()
-	first, err := r.Store.FirstBlockOf(a)
+	first, err := statedb.FirstBlockOf(r.Store.Db, a)
 	if err != nil {
 		return nil, err
 	}

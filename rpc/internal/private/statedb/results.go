@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -46,8 +47,8 @@ func (s *State) StorageRoot(a common.Address) (common.Hash, error) {
 }
 
 // FirstBlockOf returns the block in which this node got a contract.
-func (s *Store) FirstBlockOf(a common.Address) (first uint64, err error) {
-	err = Each(s.Db, Key(AccountKey, a[:]), nil, func(versioned, _ []byte) (bool, error) {
+func FirstBlockOf(from pebble.Reader, a common.Address) (first uint64, err error) {
+	err = Each(from, Key(AccountKey, a[:]), nil, func(versioned, _ []byte) (bool, error) {
 		_, first = versionOf(versioned) // the oldest comes last
 		return true, nil
 	})

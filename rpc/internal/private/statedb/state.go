@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -108,12 +109,17 @@ func (s *State) SetWitnesses(a common.Address, witnesses []string) {
 	s.Changes[string(Key(OnTrustKey, a[:]))] = []byte(strings.Join(witnesses, " "))
 }
 
-// IsInvented reports whether a contract has to give way to one that some parties create at its address. That creation shows that
-// the witnesses have lied. It counts only against a group that still has one of them, and only if the creators have none, or a
-// liar could erase the contract after others have come to rely on it.
-func (s *State) IsInvented(a common.Address, creators []string) (bool, error) {
+// Refutes reports whether a transaction's creation shows that the witnesses of a contract at its address have lied. Only an
+// address from the marker's own nonce does, as the chain gives that out once. A witness's own group cannot refute it.
+func Refutes(t *wire.Transaction, a common.Address, witnesses []string) bool {
+	return len(witnesses) > 0 && !wire.Overlaps(witnesses, t.Parties) && t.Signed == nil && a == crypto.CreateAddress(t.From, t.Nonce)
+}
+
+// IsInvented reports whether a contract has to give way to one that a transaction creates at its address. That counts only against
+// a group that still has a witness, or a liar could erase the contract after others have come to rely on it.
+func (s *State) IsInvented(a common.Address, t *wire.Transaction) (bool, error) {
 	witnesses, err := s.Witnesses(a)
-	if len(witnesses) == 0 || wire.Overlaps(witnesses, creators) {
+	if !Refutes(t, a, witnesses) {
 		return false, err
 	}
 	contract, err := s.Account(a)

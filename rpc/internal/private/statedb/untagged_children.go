@@ -69,3 +69,16 @@ func (r *StoredBlock) accountsWithoutCreator() (accounts []common.Address) {
 	}
 	return accounts
 }
+
+// MayBeOldChild reports whether a factory may have created a contract before its group's cutoff, when version 1 recorded no
+// children. The two then had the same parties at first, which an outsider cannot arrange for a contract that it plants.
+func (s *State) MayBeOldChild(a, factory common.Address, cutoff uint64) (bool, error) {
+	first, err := FirstBlockOf(s.From, a)
+	if err != nil || first > cutoff {
+		return false, err
+	}
+	then := NewState(s.From, first)
+	child, childErr := then.Account(a)
+	parent, parentErr := then.Account(factory)
+	return child != nil && parent != nil && child.Parties == parent.Parties, errors.Join(childErr, parentErr)
+}

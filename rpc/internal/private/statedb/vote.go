@@ -94,7 +94,7 @@ func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (
 		return refusal, err
 	}
 	isProtected, protectedErr := r.groups.IsProtected(r.State, address)
-	isInvented, inventedErr := r.State.IsInvented(address, t.Parties)
+	isInvented, inventedErr := r.State.IsInvented(address, &t.Transaction)
 	if err := errors.Join(protectedErr, inventedErr); isProtected && !(isInvented && p.IsTagged) || err != nil {
 		return errors.New("the proposal's address is taken"), err
 	}
