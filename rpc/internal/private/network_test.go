@@ -88,6 +88,7 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 		eth.Genesis.Config = n.config
 		eth.Genesis.GasLimit, eth.Miner.GasCeil = 10_000_000, 10_000_000
 		eth.NoPruning, eth.StateScheme = true, rawdb.HashScheme // or an executor that is late finds no state
+		eth.Miner.Recommit = rpctest.Patience                   // after this time, the miner leaves the other transactions out of its block
 	})
 	t.Cleanup(func() { n.chain.Close() })
 	for _, party := range parties {
