@@ -562,17 +562,68 @@ func TestForgedUntaggedApprovalCannotStopAFinalGroup(t *testing.T) {
 	}
 	c.deliver("D", "A")
 	c.edit("A", func(m *fakeManager) { m.take(voteHash[:], &tm.Payload{Payload: vote, Sender: "A"}) })
-	c.until("A has read the arrivals", func() bool {
-		cursor, _ := a.Store.Cursor()
-		c.Lock()
-		defer c.Unlock()
-		return int(*cursor) == len(c.managers["A"].arrivals)
-	})
+	c.untilRead("A")
 	c.commit(a, b)
 	if now, err := a.Receipt(settled, block); err != nil || now.Status != 1 {
 		t.Errorf("A has served status 1, and now has %d (%s), %v", now.Status, now.Reason, err)
 	}
 	if _, err := a.servedReceipt(settled); err != nil {
 		t.Errorf("an outsider has stopped the group: %v", err)
+	}
+}
+
+func (c *consortium) untilRead(party string) {
+	x := c.nodes[party]
+	c.until("the node has read the arrivals", func() bool {
+		cursor, _ := x.Store.Cursor()
+		c.Lock()
+		defer c.Unlock()
+		return int(*cursor) == len(c.managers[party].arrivals)
+	})
+	c.commit(x)
+}
+
+// D has not upgraded, and has left a factory before its group became final. It delivers an old call of that factory late.
+func TestFormerPartyCannotPlantAnOldChild(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...), 0)
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	_, factory := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.PUSH0, vm.CREATE, vm.PUSH0, vm.SSTORE), "D")
+	c.commit(a, b, d)
+	account := c.account(1)
+	late, _ := (&wire.Transaction{Version: wire.Version2, From: account, Nonce: c.nonces[account], To: &factory, Data: []byte{1}, Gas: 1e6, Parties: ad}).Encode()
+	lateHash := sha512.Sum512(late)
+	c.public(1, &wire.MarkerAddress, lateHash[:])
+	c.commit(a, b, d)
+	c.change(c.nodes, "A", replacing("D", "B", factory))
+	c.commit(a, b, d)
+	for _, party := range ab {
+		c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, a, b)
+	}
+	c.until("the group is final", func() bool {
+		_, atA := a.GroupFacts(ab)
+		_, atB := b.GroupFacts(ab)
+		return atA && atB
+	})
+	c.commit(a, b, d)
+	c.commit(a, b, d)
+
+	settled, _ := c.private(a, 0, &factory, []byte{1}, "B")
+	block := c.commit(a, b, d)
+	c.wantReceipt(settled, "", a, b)
+	c.wantParties(a, crypto.CreateAddress(factory, 1), ab...)
+	if c.receipt(a, settled).Group != wire.PartiesHash(ab) || t.Failed() {
+		t.Fatal("the scene is wrong")
+	}
+
+	c.edit("A", func(m *fakeManager) { m.take(lateHash[:], &tm.Payload{Payload: late, Sender: "D"}) })
+	c.untilRead("A")
+	c.commit(a, b)
+	if now, err := a.Receipt(settled, block); err != nil || now.Status != 1 {
+		t.Errorf("A has served status 1, and now has %d (%s), %v", now.Status, now.Reason, err)
+	}
+	c.wantParties(a, crypto.CreateAddress(factory, 1), ab...)
+	if _, err := a.servedReceipt(settled); err != nil {
+		t.Errorf("a member outside the group has stopped it: %v", err)
 	}
 }

@@ -140,9 +140,9 @@ type served struct {
 }
 
 func init() {
-	private.OpenPort = func(t *testing.T, x *private.Node, socket string) private.Port {
+	private.OpenPort = func(t *testing.T, x *private.Node, socket, path string) private.Port {
 		s := serveScene(t, private.Scene{Node: x, Geth: socket})
-		return func(method, params string) gjson.Result { return s.answer("/", method, params) }
+		return func(method, params string) gjson.Result { return s.answer(path, method, params) }
 	}
 }
 

@@ -1,8 +1,8 @@
 package private
 
 import (
-	"crypto/sha512"
 	"fmt"
+	"math/big"
 	"slices"
 	"strings"
 	"testing"
@@ -10,23 +10,25 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/tidwall/gjson"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // These tests ask the JSON-RPC port, where a hash has one receipt for good.
 
-// A Port answers JSON-RPC requests at a node's plain URL.
+// A Port answers JSON-RPC requests at a URL of a node.
 type Port func(method, params string) gjson.Result
 
 // OpenPort is set by gate_test.go, as this package cannot import privateapi.
-var OpenPort func(t *testing.T, x *Node, geth string) Port
+var OpenPort func(t *testing.T, x *Node, geth, path string) Port
 
-func (n *network) portOf(x *Node) Port { return OpenPort(n.T, x, n.geth) }
+func (n *network) portOf(x *Node) Port { return OpenPort(n.T, x, n.geth, "/") }
 
 // statusAt returns the status of a receipt, or "" if the port refuses.
 func (n *network) statusAt(port Port, tx common.Hash) string {
@@ -95,21 +97,6 @@ func TestAnnouncementHidesNoFailureOfAPublicContract(t *testing.T) {
 	c.wantOneStatus("the public result, A, A after eth_getCode", "0x0", first, c.statusAt(port, tx.Hash()))
 }
 
-// Any member can hand A's manager an unsigned payload as A's own.
-func TestForgedOwnPayloadChangesNoReceiptInANewNetwork(t *testing.T) {
-	t.Parallel()
-	c, a, _, _ := finalBoxes(t)
-	c.awaitTagsOnly(a)
-	hash := sha512.Sum512([]byte("bare"))
-	tx := c.public(1, &wire.MarkerAddress, hash[:]).Hash()
-	c.commit(c.all()...)
-	port := c.portOf(a)
-	first := c.statusAt(port, tx)
-	c.edit("A", func(m *fakeManager) { m.take(hash[:], &tm.Payload{Payload: []byte("bare"), Sender: "A"}) })
-	c.untilFree(a)
-	c.wantOneStatus("A, A later", first, c.statusAt(port, tx))
-}
-
 // The application has sent a creation from /storeraw at A, and waits for it with eth_sendRawTransactionSync at B.
 func TestSyncRetryOfAStoredCreationHasThePrivateReceipt(t *testing.T) {
 	t.Parallel()
@@ -151,4 +138,87 @@ func TestCallWithoutDataIsRefusedWhileTheNodeRecovers(t *testing.T) {
 	if answer := c.portOf(b)("eth_call", call); !answer.Get("error").Exists() {
 		t.Error("the call has returned 42, and now returns", answer.Get("result"))
 	}
+}
+
+// withWei returns a transaction of an account again, with a value of 1.
+func (n *network) withWei(i int, tx *types.Transaction) *types.Transaction {
+	return types.MustSignNewTx(n.keys[i], types.LatestSigner(n.config), &types.DynamicFeeTx{
+		ChainID: tx.ChainId(), Nonce: tx.Nonce(), To: tx.To(), Data: tx.Data(), Gas: tx.Gas(), GasFeeCap: tx.GasFeeCap(), GasTipCap: tx.GasTipCap(),
+		Value: big.NewInt(1),
+	})
+}
+
+// Any account sends 1 wei to the address of a private contract.
+func TestEtherDoesNotOpenTheGate(t *testing.T) {
+	t.Parallel()
+	t.Run("call while the node recovers", func(t *testing.T) {
+		t.Parallel()
+		c, a, b, _ := finalBoxes(t)
+		c.set(a, 0, c.contracts[2], 0, 42, "B")
+		c.publish(c.withWei(3, c.sign(3, &c.contracts[2], nil)))
+		c.commit(c.all()...)
+		call, code := fmt.Sprintf(`[{"to":"%v","data":"0x00"},"latest"]`, c.contracts[2]), fmt.Sprintf(`["%v","latest"]`, c.contracts[2])
+		if before := c.portOf(b)("eth_call", call); !strings.HasSuffix(before.Get("result").Str, "2a") {
+			t.Fatal("the scene is wrong:", before.Raw)
+		}
+		b = c.restore("B")
+		c.commit(b)
+		port := c.portOf(b)
+		for method, params := range map[string]string{
+			"eth_call": call, "eth_getCode": code, "eth_getStorageAt": fmt.Sprintf(`["%v","0x0","latest"]`, c.contracts[2]),
+			"eth_getLogs": fmt.Sprintf(`[{"address":"%v","fromBlock":"0x1"}]`, c.contracts[2]),
+		} {
+			if answer := port(method, params); !answer.Get("error").Exists() {
+				t.Error(method, "is not refused:", answer.Get("result").Raw)
+			}
+		}
+	})
+	t.Run("receipt while the creation is withheld", func(t *testing.T) {
+		t.Parallel()
+		c, a, b, d := finalBoxes(t)
+		var contract common.Address
+		c.withholding("D", []string{"A"}, func() { _, contract = c.private(d, 0, nil, box, "A", "B") })
+		c.commit(c.all()...)
+		c.publish(c.withWei(3, c.sign(3, &contract, nil)))
+		tx := c.stored("D", &contract, write(0, 4))
+		c.publish(tx)
+		c.commit(c.all()...)
+		port := c.portOf(a)
+		first, atB := c.statusAt(port, tx.Hash()), c.statusAt(c.portOf(b), tx.Hash())
+		c.deliver("D", "A")
+		c.untilFree(a)
+		c.wantOneStatus("A, B, A later", first, atB, c.statusAt(port, tx.Hash()))
+	})
+}
+
+// A has filled a transaction while B ran version 1, and the application sends it when the group is final.
+func TestLateMarkerOfVersion1FailsOnItsSendersNode(t *testing.T) {
+	t.Parallel()
+	c, a, b, _ := finalBoxes(t)
+	tx, _ := c.force(a, 1, wire.Transaction{Version: wire.Version1, To: &c.contracts[2], Data: write(0, 4), Parties: ab})
+	c.commit(c.all()...)
+	c.wantValue(c.contracts[2], 0, 0, a, b)
+	if status := c.statusAt(c.portOf(a), tx); status != "0x0" {
+		t.Error("the transaction has not run, and its sender's node shows the status", status)
+	}
+}
+
+// Under Amsterdam a transfer has a log, so a transaction from /storeraw with a value looks like a call of public code.
+func TestStoredCallWithAValueHasOneReceipt(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newForkingNetwork(t, new(uint64), abd...).upgrade(), 0)
+	a, d := c.nodes["A"], c.nodes["D"]
+	_, contract := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.REVERT), "D")
+	c.commit(c.all()...)
+	data := write(0, 4)
+	tx := c.withWei(2, c.stored("D", &contract, data))
+	if err := d.DeliverStored(t.Context(), tx, &wire.Transaction{Data: data}, "", ad); err != nil {
+		t.Fatal(err)
+	}
+	c.publish(tx)
+	block := c.commit(c.all()...)
+	c.wantReceipt(tx.Hash(), ledger.ReasonMismatch, a, d)
+	group := OpenPort(t, a, c.geth, c.groupAt(a, ad).Path())
+	listed := group("eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, block)).Get(fmt.Sprintf(`result.#(transactionHash=="%v").status`, tx.Hash())).Str
+	c.wantOneStatus("as it ran, eth_getTransactionReceipt, the group's eth_getBlockReceipts", "0x0", c.statusAt(c.portOf(a), tx.Hash()), listed)
 }

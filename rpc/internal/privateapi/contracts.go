@@ -27,10 +27,14 @@ func (api *API) isPublicContract(ctx context.Context, address common.Address) (b
 	return true, nil
 }
 
-// isSurelyPublic reports whether an address is known to be no private contract, however far the executor is behind.
+// isSurelyPublic reports whether an address is known to be no private contract, however far the executor is behind. A balance
+// shows nothing, as anybody can send ether to any address.
 func (api *API) isSurelyPublic(ctx context.Context, address common.Address) bool {
-	isPublic, _ := api.isPublicContract(ctx, address)
-	return isPublic || isReserved(address) || api.isAccount(ctx, address)
+	if isPublic, _ := api.isPublicContract(ctx, address); isPublic || isReserved(address) {
+		return true
+	}
+	nonce, err := api.geth.NonceAt(ctx, address, "latest")
+	return err == nil && nonce > 0
 }
 
 // isReserved reports whether an address is in the range of precompiles (EIP-1352), which includes the markers' address.

@@ -3,11 +3,13 @@ package privateapi
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -146,10 +148,13 @@ func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMes
 	return nil, nil
 }
 
+// logOfAContract finds such a log in a receipt. Since Amsterdam a transfer of ether has a log too, from the system's address.
+var logOfAContract = fmt.Sprintf(`logs.#(address!="%#x")`, params.SystemAddress)
+
 // privateResult returns the executor's receipt for one of geth's, or nil if this node is no party. The view is nil if the
 // executor has never seen the transaction.
 func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wire.Receipt, *ledger.View, error) {
-	fields := gjson.GetManyBytes(public, "transactionHash", "to", "status", "logs.0")
+	fields := gjson.GetManyBytes(public, "transactionHash", "to", "status", logOfAContract)
 	hash, to, block := common.HexToHash(fields[0].Str), common.HexToAddress(fields[1].Str), blockOf(public)
 	// Public code has run if a call has failed or has logs. Any other sign of that could change, and the receipt with it.
 	isCall := fields[1].Str != "" && to != wire.MarkerAddress

@@ -105,7 +105,7 @@ func (g *Overlay) hooks(tracer *tracing.Hooks) *tracing.Hooks {
 func (g *Overlay) enter(depth int, op vm.OpCode, from, to common.Address) {
 	switch op {
 	case vm.CREATE, vm.CREATE2:
-		g.enterCreation(from, to)
+		g.enterCreation(op, from, to)
 	case vm.CALL, vm.CALLCODE, vm.DELEGATECALL, vm.STATICCALL:
 		if depth == 0 || g.StateDB.GetCodeSize(to) > 0 || g.isAccount(to) {
 			return
@@ -122,7 +122,7 @@ func (g *Overlay) enter(depth int, op vm.OpCode, from, to common.Address) {
 
 const NotShared = "where there is no contract that all parties of the transaction have"
 
-func (g *Overlay) enterCreation(from, to common.Address) {
+func (g *Overlay) enterCreation(op vm.OpCode, from, to common.Address) {
 	g.creators[to] = from
 	if must(g.View.contract(from)) != nil {
 		g.View.witnesses[from] = must(g.View.private.Witnesses(from))
@@ -134,7 +134,7 @@ func (g *Overlay) enterCreation(from, to common.Address) {
 		}
 	}
 	// Version 1 recorded no children. Parties that lack such a child will differ, but the child is never overwritten.
-	if must(g.View.contract(to)); g.View.hidden[to] != nil && !g.displaces(from, to) {
+	if must(g.View.contract(to)); g.View.hidden[to] != nil && !g.displaces(op, from, to) {
 		g.noteForeign(to)
 		g.colliding = &to
 	}
@@ -143,11 +143,11 @@ func (g *Overlay) enterCreation(from, to common.Address) {
 // displaces reports whether a new contract of a final group takes the place of a hidden one, which then must decide nothing. A
 // dishonest member can plant a contract that is not final at any time, in a group that it has made up for its range of nonces. And
 // it can hand over a contract that it has invented, at an address which others will use.
-func (g *Overlay) displaces(creator, a common.Address) bool {
+func (g *Overlay) displaces(op vm.OpCode, creator, a common.Address) bool {
 	v := g.View
 	own := v.registry.Standing(v.group)
-	return own.NeedsTagsIn(v.private.Block+1) && !must(v.private.MayBeOldChild(a, creator, own.Cutoff)) &&
-		(must(v.private.IsInvented(a, v.Tx)) || !must(v.registry.IsProtected(v.private, a)))
+	mayBeOldChild := op == vm.CREATE2 && must(v.private.MayBeOldChild(a, creator, own.Cutoff)) // CREATE never repeats an address
+	return own.NeedsTagsIn(v.private.Block+1) && !mayBeOldChild && (must(v.private.IsInvented(a, v.Tx)) || !must(v.registry.IsProtected(v.private, a)))
 }
 
 // inheritedWitnesses returns the witnesses of the existing contract that a new contract descends from.

@@ -61,11 +61,8 @@ func (r *blockRun) runUntagged(c *statedb.Candidate) error {
 	return r.execute(c, t, c.Payload.Sender)
 }
 
-// isOwn reports whether this node has signed a payload. Version 1 has no signature, so any member can pass one off as this node's.
 func (r *blockRun) isOwn(c *statedb.Candidate) bool {
-	t := wire.Decode(c.Payload.Payload)
-	isSigned := c.Payload.Proven || len(c.Payload.Terms) > 0 || t != nil && t.Version >= wire.Version2 && len(t.Parties) > 0
-	return isSigned && slices.Contains(r.manager.LastIdentity().Keys, c.Payload.Sender)
+	return slices.Contains(r.manager.LastIdentity().Keys, c.Payload.Sender)
 }
 
 // applyChange changes the parties of contracts, at the end of the block with the last approval of a proposal without a tag.

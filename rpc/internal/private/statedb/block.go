@@ -99,6 +99,6 @@ func (c *Candidate) BelongsTo(t *wire.Transaction, sender string) bool {
 		return t.From == c.Account && t.StoredKey == nil
 	}
 	hasSameTarget := t.To == nil && c.Tx.To() == nil || t.To != nil && c.Tx.To() != nil && *t.To == *c.Tx.To()
-	return hasSameTarget && t.Gas == c.Tx.Gas() && t.Signed == nil && !t.GroupChain &&
+	return hasSameTarget && t.Gas == c.Tx.Gas() && c.Tx.Value().Sign() == 0 && t.Signed == nil && !t.GroupChain &&
 		bytes.Equal(tm.StoredHash(t.Data, t.StoredKey, sender), c.Tx.Data())
 }
