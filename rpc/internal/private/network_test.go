@@ -52,7 +52,8 @@ type network struct {
 	mining    sync.Mutex
 	published uint64 // nonce of the account that sends the records
 
-	recoveryWait atomic.Int64 // of all nodes, as a time.Duration
+	recoveryWait   atomic.Int64  // of all nodes, as a time.Duration
+	comparisonWait time.Duration // of the nodes that start later; they never stop waiting by default
 
 	sync.Mutex
 	managers map[string]*fakeManager
@@ -291,6 +292,7 @@ func (n *network) node(party, store string) *Node {
 		n.Fatal(err)
 	}
 	x.Ledger.RecoveryWait = func() time.Duration { return time.Duration(n.recoveryWait.Load()) }
+	x.Ledger.ComparisonWait = cmp.Or(n.comparisonWait, time.Hour)
 	return x
 }
 

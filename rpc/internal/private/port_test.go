@@ -13,9 +13,9 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/holiman/uint256"
 	"github.com/tidwall/gjson"
 
-	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -217,8 +217,128 @@ func TestStoredCallWithAValueHasOneReceipt(t *testing.T) {
 	}
 	c.publish(tx)
 	block := c.commit(c.all()...)
-	c.wantReceipt(tx.Hash(), ledger.ReasonMismatch, a, d)
 	group := OpenPort(t, a, c.geth, c.groupAt(a, ad).Path())
-	listed := group("eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, block)).Get(fmt.Sprintf(`result.#(transactionHash=="%v").status`, tx.Hash())).Str
-	c.wantOneStatus("as it ran, eth_getTransactionReceipt, the group's eth_getBlockReceipts", "0x0", c.statusAt(c.portOf(a), tx.Hash()), listed)
+	listed := c.listedStatus(group, block, tx.Hash())
+	c.wantOneStatus("the failure, eth_getTransactionReceipt, the group's eth_getBlockReceipts", "0x0", c.statusAt(c.portOf(a), tx.Hash()), listed)
+}
+
+func (n *network) listedStatus(port Port, block uint64, tx common.Hash) string {
+	answer := port("eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, block))
+	status := answer.Get(fmt.Sprintf(`result.#(transactionHash=="%v").status`, tx)).Str
+	if status == "" {
+		n.Fatal("the scene is wrong:", answer.Raw)
+	}
+	return status
+}
+
+func TestGroupURLHasOneReceipt(t *testing.T) {
+	t.Parallel()
+	t.Run("message to a public contract that fails", func(t *testing.T) {
+		t.Parallel()
+		c, a, _, d := finalBoxes(t)
+		contract, data := crypto.CreateAddress(c.account(1), c.nonces[c.account(1)]), write(0, 4)
+		c.public(1, nil, creationOf(vm.INVALID))
+		c.private(d, 0, nil, box, "A")
+		c.commit(c.all()...)
+		tx := c.stored("D", &contract, data)
+		if err := d.DeliverStored(c.Context(), tx, &wire.Transaction{Data: data, Message: true}, "", ad); err != nil {
+			t.Fatal(err)
+		}
+		c.publish(tx)
+		block := c.commit(c.all()...)
+		group := OpenPort(t, a, c.geth, c.groupAt(a, ad).Path())
+		c.wantOneStatus("eth_getTransactionReceipt, eth_getBlockReceipts", c.statusAt(group, tx.Hash()), c.listedStatus(group, block, tx.Hash()))
+	})
+	t.Run("unannounced call, and the contract gets a party", func(t *testing.T) {
+		t.Parallel()
+		c, a, _, _ := finalBoxes(t)
+		contract, keeps := c.contracts[2], false
+		c.private(a, 0, nil, box, "B") // this one stays
+		tx := c.stored("A", &contract, write(0, 4))
+		c.publish(tx)
+		block := c.commit(c.all()...)
+		group := OpenPort(t, a, c.geth, c.groupAt(a, ab).Path())
+		first := c.listedStatus(group, block, tx.Hash())
+		request := adding("C", contract)
+		request.KeepChainID = &keeps
+		c.change(c.nodes, "A", request)
+		c.commit(c.all()...)
+		c.wantOneStatus("listed, listed later, by hash", first, c.listedStatus(group, block, tx.Hash()), c.statusAt(group, tx.Hash()))
+	})
+}
+
+// Under Amsterdam, an authorization can use up the gas of the public transaction, whose private one has enough.
+func TestStoredCallThatFailsInPublicHasOneReceipt(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newForkingNetwork(t, new(uint64), abd...).upgrade(), 0)
+	a, d := c.nodes["A"], c.nodes["D"]
+	_, contract := c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	c.set(a, 0, contract, 0, 1, "D")
+	c.commit(c.all()...)
+	data := write(0, 4)
+	plain := c.stored("D", &contract, data)
+	key, _ := crypto.GenerateKey()
+	authorization, _ := types.SignSetCode(key, types.SetCodeAuthorization{Address: common.Address{9}})
+	tx := types.MustSignNewTx(c.keys[2], types.LatestSigner(c.config), &types.SetCodeTx{
+		ChainID: uint256.MustFromBig(plain.ChainId()), Nonce: plain.Nonce(), To: contract, Data: plain.Data(), Gas: 90_000,
+		GasFeeCap: uint256.MustFromBig(plain.GasFeeCap()), GasTipCap: uint256.MustFromBig(plain.GasTipCap()), AuthList: []types.SetCodeAuthorization{authorization},
+	})
+	if err := d.DeliverStored(t.Context(), tx, &wire.Transaction{Data: data}, "", ad); err != nil {
+		t.Fatal(err)
+	}
+	c.publish(tx)
+	block := c.commit(c.all()...)
+	c.wantValue(contract, 0, 1, a, d)
+	group := OpenPort(t, a, c.geth, c.groupAt(a, ad).Path())
+	c.wantOneStatus("the failure, eth_getTransactionReceipt, the group's eth_getBlockReceipts", "0x0", c.statusAt(c.portOf(a), tx.Hash()), c.listedStatus(group, block, tx.Hash()))
+}
+
+// The chain is shorter than before, as during `node repair NODE chain consensus`.
+func TestSignedHashIsRefusedWhileTheChainIsRepaired(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	g, before := c.groupAt(a, ab), c.commit(c.all()...)
+	signed, hash := c.signWith(g.ChainID, g.FirstNonce, &c.contracts[2], write(0, 4))
+	marker := c.relay(a, signed, ab)
+	c.commit(c.all()...)
+	if status := c.statusAt(OpenPort(t, a, c.geth, g.Path()), hash); status != "0x1" {
+		t.Fatal("the scene is wrong:", status)
+	}
+	for party, stop := range c.stops {
+		if party != "A" {
+			stop()
+		}
+	}
+	header, _ := c.chain.Client().HeaderByNumber(t.Context(), new(big.Int).SetUint64(before))
+	if err := c.chain.Fork(header.Hash()); err != nil {
+		t.Fatal(err)
+	}
+	c.until("the pool has forgotten the marker", func() bool {
+		c.chain.Rollback()
+		tx, _, _ := c.chain.Client().TransactionByHash(t.Context(), marker)
+		return tx == nil && a.Status().Head == before
+	})
+	port := OpenPort(t, a, c.geth, g.Path())
+	if answer := port("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, marker)); !answer.Get("error.data.reason").Exists() {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	for _, method := range []string{"eth_getTransactionReceipt", "eth_getTransactionByHash"} {
+		if answer := port(method, fmt.Sprintf(`["%v"]`, hash)); !answer.Get("error").Exists() {
+			t.Error(method, "is refused for the marker's hash, and not for the signer's:", answer.Raw)
+		}
+	}
+}
+
+func TestAnnouncementOfAnotherAccountsTransferLeavesItsReceipt(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	to, data := c.account(3), write(0, 4)
+	tx := c.withWei(2, c.stored("D", &to, data))
+	if err := d.DeliverStored(t.Context(), tx, &wire.Transaction{Data: data, Message: true}, "", ad); err != nil {
+		t.Fatal(err)
+	}
+	c.publish(tx)
+	c.commit(c.all()...)
+	c.wantOneStatus("the public result, A", "0x1", c.statusAt(c.portOf(a), tx.Hash()))
 }

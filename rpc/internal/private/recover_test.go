@@ -157,3 +157,22 @@ func TestOnlyMarkersThatMayBeFromAnAbsentPartyMakeItsContractsUnreadable(t *test
 		startAndRead(tm.ComparisonFailed, true)
 	}
 }
+
+// D shares no group with A or B. After a restart of B's node, it never ends the comparison of payloads.
+func TestOutsiderCannotKeepANodeSyncing(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	a := c.nodes["A"]
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	c.set(a, 0, contract, 0, 42, "B")
+	c.commit(c.all()...)
+	c.stops["B"]()
+	c.setComparison("B", "D", tm.Comparing)
+	c.comparisonWait = time.Millisecond
+	c.startWith("B", c.stores["B"])
+	c.wantValue(contract, 0, 42, c.nodes["B"])
+	if late := c.nodes["B"].Status().NotCompared; len(late) != 1 || late[0].Party != "D" {
+		t.Error("the status does not name the member:", late)
+	}
+}

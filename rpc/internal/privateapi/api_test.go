@@ -104,8 +104,10 @@ func (x *fakeExecutor) Moved() <-chan struct{} {
 	return moved
 }
 
-func (x *fakeExecutor) IsNoParty() bool                                { return false }
-func (x *fakeExecutor) NeedsTags(common.Address, uint64) (bool, error) { return false, nil }
+func (x *fakeExecutor) IsNoParty() bool { return false }
+func (x *fakeExecutor) FinalGroupOf(common.Address, uint64) (common.Hash, error) {
+	return common.Hash{}, nil
+}
 
 func (x *fakeExecutor) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	return statedb.GroupChain{ID: g.ChainID.Uint64()}, nil

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -138,27 +137,50 @@ func (api *API) blockReceipts(ctx context.Context, list gjson.Result) (_ any, er
 
 // ownResult is privateResult for the chain of a final group, which waits for no other group.
 func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMessage) (*wire.Receipt, error) {
-	receipt, err := own.Receipt(common.HexToHash(gjson.GetBytes(public, "transactionHash").Str), own.Block)
-	if err != nil || receipt != nil && own.chain.Shows(receipt) {
-		return receipt, err
+	if hasRunPublicCode(public) {
+		return nil, nil
 	}
-	if parties, _ := api.Contract(common.HexToAddress(gjson.GetBytes(public, "to").Str)); slices.Equal(parties, own.group.Parties) {
-		return api.unannounced(ctx, own.View, public)
+	receipt, err := receiptIn(own.View, common.HexToHash(gjson.GetBytes(public, "transactionHash").Str), own.Block)
+	isShown := func() bool { return receipt != nil && own.chain.Shows(receipt) }
+	if err == nil && !isShown() && api.isPrivate(common.HexToAddress(gjson.GetBytes(public, "to").Str)) {
+		receipt, err = api.unannounced(ctx, own.View, public)
 	}
-	return nil, nil
+	if !isShown() {
+		return nil, err
+	}
+	return receipt, err
+}
+
+// receiptIn returns the private receipt of a transaction, if any. A party can announce anybody's public transaction, so an
+// announcement that does not fit counts as none.
+func receiptIn(view *ledger.View, hash common.Hash, block uint64) (*wire.Receipt, error) {
+	receipt, err := view.Receipt(hash, block)
+	if receipt != nil && receipt.Reason == ledger.ReasonMismatch && !isMarker(receipt.To) {
+		return nil, err
+	}
+	return receipt, err
 }
 
 // logOfAContract finds such a log in a receipt. Since Amsterdam a transfer of ether has a log too, from the system's address.
 var logOfAContract = fmt.Sprintf(`logs.#(address!="%#x")`, params.SystemAddress)
 
+// isCall reports whether a receipt is neither a marker's nor a creation's.
+func isCall(public json.RawMessage) bool {
+	to := gjson.GetBytes(public, "to").Str
+	return to != "" && common.HexToAddress(to) != wire.MarkerAddress
+}
+
+// hasRunPublicCode reports whether a call has failed or has logs. Any other sign of public code could change, and the receipt with it.
+func hasRunPublicCode(public json.RawMessage) bool {
+	return isCall(public) && (gjson.GetBytes(public, "status").Str == "0x0" || gjson.GetBytes(public, logOfAContract).Exists())
+}
+
 // privateResult returns the executor's receipt for one of geth's, or nil if this node is no party. The view is nil if the
 // executor has never seen the transaction.
 func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wire.Receipt, *ledger.View, error) {
-	fields := gjson.GetManyBytes(public, "transactionHash", "to", "status", logOfAContract)
+	fields := gjson.GetManyBytes(public, "transactionHash", "to")
 	hash, to, block := common.HexToHash(fields[0].Str), common.HexToAddress(fields[1].Str), blockOf(public)
-	// Public code has run if a call has failed or has logs. Any other sign of that could change, and the receipt with it.
-	isCall := fields[1].Str != "" && to != wire.MarkerAddress
-	if isCall && (fields[2].Str == "0x0" || fields[3].Exists()) {
+	if hasRunPublicCode(public) {
 		return nil, nil, nil
 	}
 	scope := ledger.Scope{Transaction: &hash}
@@ -174,8 +196,8 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wir
 			return nil, nil, err
 		}
 	}
-	receipt, err := view.Receipt(hash, block)
-	if receipt != nil || err != nil || !isCall {
+	receipt, err := receiptIn(view, hash, block)
+	if receipt != nil || err != nil || !isCall(public) {
 		return receipt, view, err
 	}
 	if !api.isPrivate(to) { // a payload that is missing may have created a contract there
@@ -207,14 +229,15 @@ func (api *API) unannounced(ctx context.Context, view *ledger.View, public json.
 		From, To        common.Address
 	}
 	json.Unmarshal(public, &tx) // geth wrote it
-	if needsTags, err := view.NeedsTags(tx.To, view.Block); !needsTags || err != nil {
+	group, err := view.FinalGroupOf(tx.To, view.Block)
+	if group == (common.Hash{}) || err != nil {
 		return nil, err
 	}
 	if has, err := api.hasHashAsData(ctx, tx.TransactionHash); !has || err != nil {
 		return nil, err
 	}
 	const reason = "no party's node has announced this transaction, so it does not count: send it with eth_sendRawPrivateTransaction"
-	return &wire.Receipt{Transaction: tx.TransactionHash, From: tx.From, To: &tx.To, Reason: reason}, nil
+	return &wire.Receipt{Transaction: tx.TransactionHash, From: tx.From, To: &tx.To, Reason: reason, Block: view.Block, Group: group}, nil
 }
 
 // merge puts the results of a private transaction into the receipt of its marker. If the transaction was signed for the group

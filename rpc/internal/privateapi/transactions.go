@@ -23,14 +23,15 @@ import (
 // payloadHashLength is the length of the hash by which transaction managers know a payload.
 const payloadHashLength = 64
 
-// awaitAliases returns an error if a hash may be an alias that the node does not know yet. The plain URL does not wait for groups
-// that are held, as clients also ask there for public transactions that have not arrived.
+// awaitAliases returns an error if a hash may be an alias that the node does not know yet, or whose marker geth is fetching again.
+// The plain URL does not wait for groups that are held, as clients also ask there for public transactions that have not arrived.
 func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
-	if _, isKnown := api.chainHash(hash); isKnown || api.KnowsAllContracts() {
+	_, hasRun := api.Marker(hash)
+	if !hasRun && api.aliases.Contains(hash) || api.KnowsAllContracts() {
 		return nil
 	}
 	enter := func(patience time.Duration) (err error) {
-		if u := urlOf(ctx); u != nil {
+		if u := urlOf(ctx); u != nil && !hasRun {
 			_, err = u.enter(ctx, api.Block(), patience)
 		} else {
 			_, err = api.gate.Enter(ctx, api.Block(), lists, patience)

@@ -151,7 +151,7 @@ class Sharing:
         others = filter(None, map(self._open_stored, self._store.named(party_list.name)))
         if (bare and not self._may_relay(opened, bare)) or any(each.content.labelled for each in others):
             name = self._parties.describe(self._other_end(opened))
-            raise RefusedError(f"{name} sends a list of parties for a payload that it does not have")
+            raise RefusedError(f"{name} sends a list of parties for a payload that is not its own")
 
     async def _check(self, opened: Opened, source: bytes | None = None) -> None:
         """`source` is the member that this node has fetched the payload from."""

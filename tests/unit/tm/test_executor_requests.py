@@ -406,7 +406,10 @@ async def test_only_the_sender_of_a_payload_sets_its_parties(tmp_path: Path) -> 
     async with network(tmp_path, 3) as (first, second, third):
         key = await first.send(b"call", second, third)
         forged = PartyList(base64.b64decode(key), TRANSACTION, (parse_public_key(third.key),))
-        await third.send(encode_party_list(forged), second)
+        status, answer = await third.call(
+            "POST", "/send", {"payload": base64.b64encode(encode_party_list(forged)).decode(), "to": [second.key]}
+        )
+        assert status != 200 and "list of parties" in answer
         assert await with_parties(second, key) is None
 
 

@@ -75,7 +75,7 @@ type Readers interface {
 	Nonce(a common.Address, block uint64) (uint64, error)
 	StorageRoot(a common.Address, block uint64) (common.Hash, error)
 	Creation(a common.Address) (*common.Hash, error)
-	NeedsTags(a common.Address, block uint64) (bool, error)
+	FinalGroupOf(a common.Address, block uint64) (common.Hash, error)
 	GroupNonce(parties []string, account common.Address, block uint64) (uint64, error)
 	Receipt(tx common.Hash, block uint64) (*wire.Receipt, error)
 	Results(block uint64) (statedb.Block, error)

@@ -25,7 +25,8 @@ type Ledger struct {
 	Registry statedb.Registry
 	running  sync.Mutex // held while a block runs, so that this node does not vote to void a step that is running
 
-	RecoveryWait func() time.Duration // returns defaultRecoveryWait; a test can replace it for its own nodes
+	RecoveryWait   func() time.Duration // returns defaultRecoveryWait; a test can replace it for its own nodes
+	ComparisonWait time.Duration        // likewise for defaultComparisonWait
 
 	callers       *lru.Cache[common.Address, bool]        // whether a contract's code can reach other contracts
 	noticed       *lru.Cache[common.Hash, *wire.Proposal] // by the transaction of a notice
@@ -65,6 +66,7 @@ func OpenLedger(path string, secret []byte) (*Ledger, error) {
 		Journal: journal, differing: map[common.Hash]uint64{}, Store: store, moved: make(chan struct{}), decoded: lru.NewBasicLRU[uint64, blockResults](maxDecodedBlocks),
 		noticed: lru.NewCache[common.Hash, *wire.Proposal](statedb.MaxNotices),
 		callers: lru.NewCache[common.Address, bool](maxCachedCallers), RecoveryWait: func() time.Duration { return defaultRecoveryWait },
+		ComparisonWait: defaultComparisonWait,
 	}
 	if _, err = store.Load(statedb.Key(statedb.HeadKey), &l.Head); err == nil {
 		l.Directory, err = store.Directory()

@@ -20,6 +20,10 @@ const (
 // defaultRecoveryWait is the time for which a request waits for a node that is behind.
 const defaultRecoveryWait = 10 * time.Second
 
+// defaultComparisonWait is the longest time for which a comparison of payloads keeps the node syncing, as any member can drag its
+// own out. That member then counts as one that does not answer.
+const defaultComparisonWait = time.Minute
+
 // Recovery is the part of the status that tells whether this node may lack private transactions.
 type Recovery struct {
 	Behind      []string      `json:"behind"` // keys of the members whose payloads are still being fetched or run
@@ -62,10 +66,15 @@ type milestone struct {
 
 // followComparisons keeps the recovery up to date until ctx ends.
 func (a *Agreement) followComparisons(ctx context.Context) {
-	milestones := map[string]*milestone{}
+	milestones, began := map[string]*milestone{}, time.Now()
 	for {
 		pause := membersPoll
-		if identity, err := a.manager.Refresh(ctx, nil); err == nil {
+		if identity, err := a.manager.Refresh(ctx, nil); err != nil {
+			began = time.Now() // the comparisons begin with the transaction manager
+		} else {
+			if time.Since(began) > a.ComparisonWait {
+				identity = withoutWaiting(identity)
+			}
 			if a.updateRecovery(identity, a.currentMembers(ctx, identity, milestones)) {
 				pause = recoveryPoll
 			} else {
@@ -83,6 +92,18 @@ func (a *Agreement) followComparisons(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// withoutWaiting returns a copy in which the comparisons that go on have failed.
+func withoutWaiting(identity *tm.Identity) *tm.Identity {
+	late := *identity
+	late.Members = slices.Clone(late.Members)
+	for i, member := range late.Members {
+		if member.Comparison == tm.Comparing {
+			late.Members[i].Comparison, late.Members[i].Problem = tm.ComparisonFailed, "it is still sending its payloads"
+		}
+	}
+	return &late
 }
 
 // currentMembers returns the members with which this node is current. It sets a milestone for each finished comparison.

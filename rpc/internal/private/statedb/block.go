@@ -99,6 +99,8 @@ func (c *Candidate) BelongsTo(t *wire.Transaction, sender string) bool {
 		return t.From == c.Account && t.StoredKey == nil
 	}
 	hasSameTarget := t.To == nil && c.Tx.To() == nil || t.To != nil && c.Tx.To() != nil && *t.To == *c.Tx.To()
-	return hasSameTarget && t.Gas == c.Tx.Gas() && c.Tx.Value().Sign() == 0 && t.Signed == nil && !t.GroupChain &&
+	// A value or an authorization could make the public transaction fail, which would hide the private result.
+	isPlain := c.Tx.Value().Sign() == 0 && c.Tx.Type() <= types.DynamicFeeTxType
+	return hasSameTarget && isPlain && t.Gas == c.Tx.Gas() && t.Signed == nil && !t.GroupChain &&
 		bytes.Equal(tm.StoredHash(t.Data, t.StoredKey, sender), c.Tx.Data())
 }
