@@ -2,6 +2,7 @@ package private
 
 import (
 	"fmt"
+	"maps"
 	"math/big"
 	"slices"
 	"strings"
@@ -341,4 +342,76 @@ func TestAnnouncementOfAnotherAccountsTransferLeavesItsReceipt(t *testing.T) {
 	c.publish(tx)
 	c.commit(c.all()...)
 	c.wantOneStatus("the public result, A", "0x1", c.statusAt(c.portOf(a), tx.Hash()))
+}
+
+// C has left a contract, and has become a party again. Its payloads are then restored from before its return.
+func TestUnannouncedCallHasOneReceiptAtAPartyThatHasReturned(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abc...).upgrade(), 0)
+	a := c.nodes["A"]
+	_, contract := c.private(a, 0, nil, box, abc...)
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", removing("C", contract))
+	c.commit(c.all()...)
+	c.edit("C", func(m *fakeManager) { c.backups["C"] = backup{payloads: maps.Clone(m.payloads)} })
+	c.change(c.nodes, "A", adding("C", contract))
+	c.commit(c.all()...)
+	tx := c.stored("A", &contract, write(0, 4))
+	c.publish(tx)
+	c.commit(c.all()...)
+	atA, first := c.statusAt(c.portOf(a), tx.Hash()), c.statusAt(c.portOf(c.nodes["C"]), tx.Hash())
+	if atA != "0x0" || first != "0x0" {
+		t.Fatal("the scene is wrong:", atA, first)
+	}
+	restored := c.restore("C")
+	c.commit(restored)
+	c.wantOneStatus("A, C, C while it recovers", atA, first, c.statusAt(c.portOf(restored), tx.Hash()))
+}
+
+// Nobody cheats. All members have upgraded, and a group is not final, as one of its parties has departed. B has lost its
+// payloads, and A needs more than a minute to send them.
+func TestNodeThatHasLostAGroupWithoutTagsDoesNotGuess(t *testing.T) {
+	t.Parallel()
+	for name, scene := range map[string]struct {
+		comparison string
+		wait       time.Duration
+	}{
+		"within the minute": {tm.Comparing, time.Hour},
+		"after the minute":  {tm.Comparing, time.Millisecond},
+		"A is away":         {tm.ComparisonFailed, time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newConsortium(newNetwork(t, abc...), 0)
+			a, b := c.nodes["A"], c.nodes["B"]
+			_, contract := c.private(a, 0, nil, box, abc...)
+			c.commit(c.all()...)
+			c.set(a, 0, contract, 0, 42, abc...)
+			failed, _ := c.private(a, 0, nil, []byte{byte(vm.INVALID)}, abc...)
+			c.commit(c.all()...)
+			c.stops["C"]()
+			c.edit("C", hasLeft, a, b)
+			c.upgrade(a, b)
+			c.commit(a, b)
+			call := fmt.Sprintf(`[{"to":"%v","data":"0x00"},"latest"]`, contract)
+			if before := c.portOf(b)("eth_call", call); !strings.HasSuffix(before.Get("result").Str, "2a") || c.statusAt(c.portOf(b), failed) != "0x0" {
+				t.Fatal("the scene is wrong:", before.Raw)
+			}
+			c.stops["B"]()
+			c.setComparison("B", "A", scene.comparison)
+			c.comparisonWait = scene.wait
+			b = c.restore("B")
+			c.commit()
+			port := c.portOf(b)
+			if answer := port("eth_call", call); !answer.Get("error").Exists() {
+				t.Error("the call has returned 42, and now returns", answer.Get("result").Raw)
+			}
+			status := port("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, failed)).Get("result.status").Str
+			c.wantOneStatus("B, B while it recovers", "0x0", status)
+			raw, _ := c.sign(3, &contract, write(0, 7)).MarshalBinary()
+			if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))); !strings.Contains(answer.Get("error.message").Str, "private") {
+				t.Error("data for the private contract is not refused:", answer.Raw)
+			}
+		})
+	}
 }

@@ -200,17 +200,19 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wir
 	if receipt != nil || err != nil || !isCall(public) {
 		return receipt, view, err
 	}
-	if !api.isPrivate(to) { // a payload that is missing may have created a contract there
-		if _, err := api.gate.Enter(ctx, block, addresses(to), 0); err == ledger.ErrPublic {
-			return nil, nil, nil
-		} else if err != nil {
-			if has, failure := api.hasHashAsData(ctx, hash); !has || failure != nil {
-				err = failure
-			}
-			return nil, nil, err
+	if api.isPrivate(to) {
+		if receipt, err = api.unannounced(ctx, view, public); receipt != nil || err != nil {
+			return receipt, nil, err
 		}
 	}
-	receipt, err = api.unannounced(ctx, view, public)
+	// A payload that is missing may have created a contract there, or brought one back.
+	if _, err = api.gate.Enter(ctx, block, addresses(to), 0); err == nil {
+		receipt, err = api.unannounced(ctx, view, public) // it may have run just now
+	} else if err == ledger.ErrPublic {
+		err = nil
+	} else if has, failure := api.hasHashAsData(ctx, hash); !has || failure != nil {
+		err = failure
+	}
 	return receipt, nil, err
 }
 
