@@ -1,6 +1,7 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"flag"
@@ -13,8 +14,10 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
@@ -299,10 +302,12 @@ func (c *consortium) goBack(to uint64) {
 	for _, stop := range c.stops {
 		stop()
 	}
-	c.chain.Commit() // a fork needs an empty pool
 	header, err := c.chain.Client().HeaderByNumber(c.Context(), new(big.Int).SetUint64(to))
-	if err == nil {
-		err = c.chain.Fork(header.Hash())
+	client, dialErr := rpc.Dial(c.geth)
+	if err = cmp.Or(err, dialErr); err == nil {
+		defer client.Close()
+		// geth moves final blocks into its freezer once a minute. A fork would leave them there, and stop the chain at their height.
+		err = client.Call(nil, "debug_setHead", hexutil.Uint64(to))
 	}
 	if err != nil {
 		c.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -106,19 +107,28 @@ func (a *Agreement) checkComplete(parties []string) error {
 	return nil
 }
 
-// mayHaveUntagged returns the members that may have payloads without tags which this node lacks. The node's present groups show
-// nothing about that, as it may have lost a group with its payloads. The caller holds the locks.
+// mayHaveUntagged returns the members that may have payloads without tags which this node lacks. Once all members run version 4
+// and all groups are final, the chain shows every payload that is missing. The caller holds the locks.
 func (a *Agreement) mayHaveUntagged() (members []string) {
-	r := &a.recovery
-	if r.identity == nil || a.Journal.IsTagsOnly.Load() {
+	r, isPossible := &a.recovery, false
+	if r.identity == nil {
 		return nil
 	}
 	for _, member := range r.identity.Members {
 		if member.IsMember && !r.current[member.Key] {
 			members = append(members, member.Key)
 		}
+		isPossible = isPossible || member.IsMember && member.Version < wire.Version4
 	}
-	return members
+	if members == nil || isPossible {
+		return members
+	}
+	for group, size := range a.Sizes {
+		if size > 0 && !a.Registry.Standing(group).IsFinal() {
+			return members
+		}
+	}
+	return nil
 }
 
 // hasAllPayloads reports whether the node takes itself for complete with some parties. nil stands for all members.
