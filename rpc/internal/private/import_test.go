@@ -6,6 +6,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
@@ -58,6 +59,9 @@ func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
 	n.commit(a, b, c)
 	n.wantValue(first, 2, 12, a, b)
 	n.wantValue(second, 1, 22, a, b)
+	for _, x := range []*Node{a, b} {
+		n.wantError(x.enter(x.Block(), ledger.Scope{BeforeImport: true}), "came from another chain")
+	}
 	if c.IsPrivate(first) {
 		t.Error("C has the contract")
 	}

@@ -369,18 +369,11 @@ func TestUnannouncedCallHasOneReceiptAtAPartyThatHasReturned(t *testing.T) {
 }
 
 // Nobody cheats. All members have upgraded, and a group is not final, as one of its parties has departed. B has lost its
-// payloads, and A needs more than a minute to send them.
+// payloads and its private state, and A is still sending them, or is away.
 func TestNodeThatHasLostAGroupWithoutTagsDoesNotGuess(t *testing.T) {
 	t.Parallel()
-	for name, scene := range map[string]struct {
-		comparison string
-		wait       time.Duration
-	}{
-		"within the minute": {tm.Comparing, time.Hour},
-		"after the minute":  {tm.Comparing, time.Millisecond},
-		"A is away":         {tm.ComparisonFailed, time.Hour},
-	} {
-		t.Run(name, func(t *testing.T) {
+	for _, comparison := range []string{tm.Comparing, tm.ComparisonFailed} {
+		t.Run(comparison, func(t *testing.T) {
 			t.Parallel()
 			c := newConsortium(newNetwork(t, abc...), 0)
 			a, b := c.nodes["A"], c.nodes["B"]
@@ -398,9 +391,9 @@ func TestNodeThatHasLostAGroupWithoutTagsDoesNotGuess(t *testing.T) {
 				t.Fatal("the scene is wrong:", before.Raw)
 			}
 			c.stops["B"]()
-			c.setComparison("B", "A", scene.comparison)
-			c.comparisonWait = scene.wait
-			b = c.restore("B")
+			c.setComparison("B", "A", comparison)
+			c.edit("B", func(m *fakeManager) { m.payloads = map[string]*tm.Payload{} })
+			b = c.rebuild("B")
 			c.commit()
 			port := c.portOf(b)
 			if answer := port("eth_call", call); !answer.Get("error").Exists() {
@@ -411,6 +404,84 @@ func TestNodeThatHasLostAGroupWithoutTagsDoesNotGuess(t *testing.T) {
 			raw, _ := c.sign(3, &contract, write(0, 7)).MarshalBinary()
 			if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))); !strings.Contains(answer.Get("error.message").Str, "private") {
 				t.Error("data for the private contract is not refused:", answer.Raw)
+			}
+		})
+	}
+}
+
+// inNewNetwork starts a node with empty stores in a network that earlier releases cannot follow.
+func (n *network) inNewNetwork(party string) *Node {
+	x := n.node(party, n.TempDir())
+	x.ExcludesEarlier = func() bool { return true }
+	n.start(x)
+	return x
+}
+
+// Nobody cheats, and the network has never had a payload without a tag. C joins while D is down.
+func TestNodeThatJoinsANewNetworkAnswersWhileAMemberIsAway(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, allParties...).upgrade()
+	a, b := n.inNewNetwork("A"), n.inNewNetwork("B")
+	n.awaitTagsOnly(a, b)
+	marker, _ := n.private(a, 0, nil, box, "B")
+	block := n.commit(a, b)
+	n.commit(a, b)
+	n.setComparison("C", "D", tm.ComparisonFailed)
+	c := n.inNewNetwork("C")
+	n.commit(c)
+	port, unused := n.portOf(c), common.Address{9, 9, 9}
+	raw, _ := n.sign(3, &unused, write(0, 7)).MarshalBinary()
+	for method, params := range map[string]string{
+		"eth_getLogs":               `[{"fromBlock":"0x1"}]`,
+		"eth_getBlockReceipts":      fmt.Sprintf(`["0x%x"]`, block),
+		"eth_getTransactionReceipt": fmt.Sprintf(`["%v"]`, marker),
+		"eth_getCode":               fmt.Sprintf(`["%v","latest"]`, unused),
+		"eth_getBalance":            fmt.Sprintf(`["%v","latest"]`, unused),
+		"eth_sendRawTransaction":    fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw)),
+	} {
+		if answer := port(method, params); answer.Get("error").Exists() {
+			t.Error(method, "is refused:", answer.Get("error.message").Str)
+		}
+	}
+}
+
+// Nobody cheats. B has ended the payloads without tags, and then repairs its payloads and its private state. The journal lasts.
+// The other parties are away, or need more than a minute.
+func TestTagsOnlyNodeDoesNotGuessDuringARepair(t *testing.T) {
+	t.Parallel()
+	for name, isRemoved := range map[string]bool{"the only creation has failed": false, "B has left the contract": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newConsortium(newNetwork(t, abc...), 0)
+			a, b := c.nodes["A"], c.nodes["B"]
+			var contract common.Address
+			if isRemoved {
+				_, contract = c.private(a, 0, nil, box, abc...)
+				c.commit(c.all()...)
+				c.set(a, 0, contract, 0, 42, abc...)
+			}
+			failed, _ := c.private(a, 0, nil, []byte{byte(vm.INVALID)}, abc...)
+			block := c.commit(c.all()...)
+			if isRemoved {
+				c.change(c.nodes, "A", removing("B", contract))
+			}
+			c.upgrade(c.all()...)
+			c.awaitTagsOnly(b)
+			call := fmt.Sprintf(`[{"to":"%v","data":"0x00"},"0x%x"]`, contract, block)
+			before := c.portOf(b)("eth_call", call).Get("result").Str
+			if status := c.statusAt(c.portOf(b), failed); status != "0x0" {
+				t.Fatal("the scene is wrong:", status)
+			}
+			c.stops["B"]()
+			c.edit("B", func(m *fakeManager) {
+				m.payloads, m.comparisons = map[string]*tm.Payload{}, map[string]string{"A": tm.ComparisonFailed, "C": tm.ComparisonFailed}
+			})
+			b = c.rebuild("B")
+			c.commit(b)
+			port := c.portOf(b)
+			c.wantOneStatus("B, B during the repair", "0x0", port("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, failed)).Get("result.status").Str)
+			if answer := port("eth_call", call); isRemoved && !answer.Get("error").Exists() && answer.Get("result").Str != before {
+				t.Errorf("the call has returned %q, and now returns %s", before, answer.Get("result").Raw)
 			}
 		})
 	}

@@ -240,9 +240,7 @@ func TestNewNetworkTakesNoPayloadsWithoutTagsWhateverAMemberClaims(t *testing.T)
 	t.Parallel()
 	n := newNetwork(t, "A", "D")
 	n.managers["A"].version = wire.LatestVersion
-	a := n.node("A", t.TempDir())
-	a.ExcludesEarlier = func() bool { return true }
-	n.start(a)
+	a := n.inNewNetwork("A")
 	n.commit(a)
 	n.awaitTagsOnly(a)
 }

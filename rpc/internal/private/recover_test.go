@@ -167,6 +167,7 @@ func TestOutsiderCannotKeepANodeSyncing(t *testing.T) {
 	c.commit(c.all()...)
 	c.set(a, 0, contract, 0, 42, "B")
 	c.commit(c.all()...)
+	c.awaitTagsOnly(c.nodes["B"])
 	c.stops["B"]()
 	c.setComparison("B", "D", tm.Comparing)
 	c.comparisonWait = time.Millisecond

@@ -21,7 +21,7 @@ const (
 const defaultRecoveryWait = 10 * time.Second
 
 // defaultComparisonWait is the longest time for which a comparison of payloads keeps the node syncing, as any member can drag its
-// own out. That member then counts as one that does not answer.
+// own out. That member then counts as one that does not answer. Only a node that takes no payloads without tags can go on like that.
 const defaultComparisonWait = time.Minute
 
 // Recovery is the part of the status that tells whether this node may lack private transactions.
@@ -72,7 +72,7 @@ func (a *Agreement) followComparisons(ctx context.Context) {
 		if identity, err := a.manager.Refresh(ctx, nil); err != nil {
 			began = time.Now() // the comparisons begin with the transaction manager
 		} else {
-			if time.Since(began) > a.ComparisonWait {
+			if time.Since(began) > a.ComparisonWait && a.Journal.IsTagsOnly.Load() {
 				identity = withoutWaiting(identity)
 			}
 			if a.updateRecovery(identity, a.currentMembers(ctx, identity, milestones)) {
@@ -248,7 +248,7 @@ func (a *Agreement) AwaitCompared(ctx context.Context, parties []string) (err er
 		a.rLockAll()
 		defer a.rUnlockAll()
 		err = a.judgeParties(parties, a.Head.Number)
-		return err == nil || a.mayHaveUntagged() == nil
+		return err == nil || a.Journal.IsTagsOnly.Load() || a.mayHaveUntagged() == nil
 	})
 	if ctx.Err() == nil {
 		return nil

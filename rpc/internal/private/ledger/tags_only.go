@@ -20,6 +20,10 @@ import (
 // noteUntaggedNeeded notes the time if payloads without tags are still needed. It returns the time from which they can end.
 func (x *Executor) noteUntaggedNeeded() (time.Time, error) {
 	isUnused, err := x.Store.HasNoMarkers()
+	if err == nil && !x.Journal.HadUntagged.Load() && len(x.NotFinal()) > 0 {
+		err = x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.HadUntaggedKey), true, pebble.Sync))
+		x.Journal.HadUntagged.Store(err == nil)
+	}
 	if err != nil || x.needsUntagged(isUnused) {
 		x.UntaggedNeeded = time.Now()
 		return x.UntaggedNeeded.Add(time.Hour), err

@@ -107,10 +107,11 @@ func (a *Agreement) checkComplete(parties []string) error {
 	return nil
 }
 
-// mayHaveUntagged returns the members that may have payloads without tags which this node lacks. Once all members run version 4
-// and all groups are final, the chain shows every payload that is missing. The caller holds the locks.
+// mayHaveUntagged returns the members that may have payloads without tags which this node lacks. The journal remembers
+// that there were some, as the node may have lost a group together with its payloads. Without any sign of them the network counts as
+// new, or a node that joins it would wait for every member that is away. The caller holds the locks.
 func (a *Agreement) mayHaveUntagged() (members []string) {
-	r, isPossible := &a.recovery, false
+	r, isPossible := &a.recovery, a.Journal.HadUntagged.Load() || a.Journal.IsTagsOnly.Load() // the latter counts only old markers
 	if r.identity == nil {
 		return nil
 	}

@@ -24,7 +24,8 @@ const journalFormat = 1
 // private state.
 type Journal struct {
 	*Store
-	IsTagsOnly atomic.Bool // see ledger/tags_only.go
+	IsTagsOnly  atomic.Bool // see ledger/tags_only.go
+	HadUntagged atomic.Bool // the node has had a group that was not final
 }
 
 // First byte of the keys in the journal, which also has FormatKey and PromiseKey.
@@ -33,6 +34,7 @@ const (
 	HasRunKey      = 't' // hash of a marker without a tag: nothing; it has counted before the end of those
 	LastServedKey  = 'H' // head
 	TagsOnlyKey    = 'T'
+	HadUntaggedKey = 'U'
 	RestoredKey    = 'R' // the last block that the chain has kept in its latest restore
 )
 
@@ -44,7 +46,9 @@ func OpenJournal(path string, secret []byte, state *Store) (*Journal, error) {
 	j := &Journal{Store: opened}
 	isTagsOnly, err := j.Load(Key(TagsOnlyKey), new(bool))
 	j.IsTagsOnly.Store(isTagsOnly)
-	if err = errors.Join(err, j.takePromises(state)); err != nil {
+	hadUntagged, untaggedErr := j.Load(Key(HadUntaggedKey), new(bool))
+	j.HadUntagged.Store(hadUntagged)
+	if err = errors.Join(err, untaggedErr, j.takePromises(state)); err != nil {
 		return nil, errors.Join(j.Blame(err), j.Close())
 	}
 	return j, nil
@@ -75,6 +79,7 @@ func (j *Journal) Bind(genesis common.Hash) (last Head, err error) {
 		err = fmt.Errorf("it has format %d, and this release reads %d", found.Version, journalFormat)
 	} else if err == nil && found.Version != 0 && found.Genesis != genesis {
 		j.IsTagsOnly.Store(false)
+		j.HadUntagged.Store(false)
 		err = j.Db.DeleteRange([]byte{0}, []byte{0xff}, pebble.Sync)
 	}
 	if err == nil && found.Genesis != genesis {
