@@ -416,7 +416,13 @@ async def test_task_that_does_not_end_is_abandoned(tmp_path: Path) -> None:
     assert running.events[3:] == ["end c", "end a"]
 
 
-async def test_exit_of_a_dependency_is_named_as_the_cause(tmp_path: Path) -> None:
+async def test_exit_of_a_dependency_is_named_as_the_cause(tmp_path: Path, monkeypatch) -> None:
+    if sys.version_info < (3, 12) and hasattr(os, "pidfd_open"):
+        # As in the node program. By default a thread reports the exit, which can be late on a busy machine.
+        watcher = asyncio.PidfdChildWatcher()
+        watcher.attach_loop(asyncio.get_running_loop())
+        monkeypatch.setattr(asyncio.events, "get_child_watcher", lambda: watcher)
+
     async def falls(context: TaskContext) -> None:
         context.ready()
         while not (tmp_path / "fall").exists():  # noqa: ASYNC110
