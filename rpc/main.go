@@ -39,6 +39,7 @@ import (
 const (
 	pollInterval    = 20 * time.Millisecond
 	shutdownTimeout = 2 * time.Second
+	newKeyFile      = "tm/unused" // written with the key (model/node_keys.py)
 )
 
 // options are the command's flags.
@@ -95,7 +96,7 @@ func parseFlags(args []string) (o options) {
 	o.access.define(f)
 	f.Parse(args)
 	o.privateState.Geth, o.privateState.Always = o.geth, splitList(o.alwaysFor)
-	o.privateState.ExcludesEarlierReleases = hasSwitchedCometBFT
+	o.privateState.ExcludesEarlierReleases, o.privateState.NewKeyFile = hasSwitchedCometBFT, newKeyFile
 	o.privateState.RulesContract, o.outbox.FreeGas = o.rulesContract, o.freeGas
 	return o
 }

@@ -89,6 +89,19 @@ def test_restored_node_waits_for_its_party_and_a_lost_payload_is_voided(tmp_path
         carrier.assert_invariants()
 
 
+def test_late_joiner_takes_only_tags_although_a_member_is_away(tmp_path):
+    def use_and_leave(members):
+        client_of(members[0]).deploy(1, privateFor=["insurer"])
+        members[1].down()
+
+    with running_members(tmp_path, 3, before_last=use_and_leave) as (bank, _, carrier):
+        node = client_of(carrier)
+        assert node("quorumkit_privateStatus")["tagsOnly"]
+        assert not list(carrier.path.glob("nodes/*/tm/unused"))
+        created = client_of(bank).deploy(2, privateFor=["carrier"])
+        assert node.stored(created["contractAddress"], created) == 2
+
+
 def test_repairs_never_go_back_in_time_and_a_removed_party_decides(tmp_path):
     with running_members(tmp_path, 3) as (bank, insurer, carrier):
         sender, node = client_of(bank), client_of(carrier)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -32,10 +32,12 @@ def running_members(
     earlier: Collection[str] = (),
     engine: dict[str, str] | None = None,
     keys: dict[str, str] | None = None,
+    before_last: Callable[[list[RunningNetwork]], None] | None = None,
     **consensus: int,
 ) -> Iterator[list[RunningNetwork]]:
     """The members in `earlier` run the previous release. `consensus` has fields of the founder's spec. By default, an
-    idle chain gets a block every 60 s. `engine` has fields of every member's spec, and `keys` of those that join."""
+    idle chain gets a block every 60 s. `engine` has fields of every member's spec, and `keys` of those that join.
+    `before_last` gets the other members before the last one joins."""
     members = [
         RunningNetwork(tmp_path / name / "ledger", PREVIOUS if name in earlier else None) for name in NAMES[:count]
     ]
@@ -55,6 +57,8 @@ def running_members(
                     edit_spec(member, "engine", **own)
                 started = quorumkit("up", path, *([] if consensus or own else options), env=env)
             else:
+                if before_last and member is members[-1]:
+                    before_last(members[:-1])
                 invitation = members[0].on_node("members invite", name, "--json").json["invitation"]
                 (spec := path.with_name("own.yaml")).write_text(
                     json.dumps({name: fields for name, fields in (("engine", engine), ("keys", keys)) if fields})

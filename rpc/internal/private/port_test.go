@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"math/big"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -415,6 +417,45 @@ func (n *network) inNewNetwork(party string) *Node {
 	x.ExcludesEarlier = func() bool { return true }
 	n.start(x)
 	return x
+}
+
+// D claims an earlier release, and so could keep C taking payloads without tags for ever.
+func TestNodeWithANewKeyNeverTakesPayloadsWithoutTags(t *testing.T) {
+	t.Parallel()
+	for _, scene := range []struct {
+		name, newKey                string
+		excludesEarlier, isTagsOnly bool
+	}{
+		{"a new key", "C", true, true},
+		{"the file names another key", "Z", true, false},
+		{"members may run earlier releases", "C", false, false},
+	} {
+		t.Run(scene.name, func(t *testing.T) {
+			t.Parallel()
+			n := newNetwork(t, allParties...).upgrade()
+			a, d := n.inNewNetwork("A"), n.inNewNetwork("D")
+			n.awaitTagsOnly(a, d)
+			n.private(a, 0, nil, box, "D")
+			n.edit("D", func(m *fakeManager) { m.version = wire.Version3 })
+			_, planted := n.force(d, 1, wire.Transaction{Data: box, Parties: []string{"C", "D"}})
+			n.commit(a, d)
+			n.commit(a, d)
+
+			c := n.node("C", t.TempDir())
+			c.ExcludesEarlier, c.NewKeyFile = func() bool { return scene.excludesEarlier }, filepath.Join(t.TempDir(), "unused")
+			if err := os.WriteFile(c.NewKeyFile, []byte(scene.newKey), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			n.start(c)
+			n.commit(c)
+			if parties, _ := c.Contract(planted); c.Status().TagsOnly != scene.isTagsOnly || (parties == nil) != scene.isTagsOnly {
+				t.Errorf("tagsOnly is %v, and the contract without a tag has the parties %v", c.Status().TagsOnly, parties)
+			}
+			if _, err := os.Stat(c.NewKeyFile); err == nil {
+				t.Error("the key still counts as new, and would after a loss of the node's data")
+			}
+		})
+	}
 }
 
 // Nobody cheats, and the network has never had a payload without a tag. C joins while D is down.

@@ -38,6 +38,9 @@ KEYSTORE = Path("data/keystore")
 PASSWORD = Path("password")
 TM_KEY = Path("tm/tm.key")
 TM_PUBLIC_KEY = Path("tm/tm.pub")
+UNUSED_TM_KEY = Path("tm/unused")
+"""Copy of a public key that was generated for this node. It shows that the node has no private past, and so needs no
+payloads without tags. The node deletes it at its first start (rpc/internal/private/ledger/tags_only.go)."""
 
 _RESTORE = "restore it from a backup; Quorumkit never replaces the keys of an existing node"
 _UNLOCK = "move it out of the directory, and give it to `up` or `join` with --tm-key and --password-file"
@@ -132,7 +135,7 @@ def _keystore_path(secrets: NodeSecrets) -> Path:
 
 def _other_files(secrets: NodeSecrets) -> dict[Path, bytes]:
     """Returns a node's secret files except its keystore. The nodekey is the last, as it shows that all are there."""
-    tm_key = tm_key_files(secrets.tm_key) if secrets.tm_key else {}
+    tm_key = _new_tm_key_files(secrets.tm_key) if secrets.tm_key else {}
     password = secrets.password.encode() + b"\n"
     return {PASSWORD: password, **tm_key, **secrets.further, NODEKEY: secrets.nodekey.hex().encode()}
 
@@ -153,6 +156,10 @@ def tm_key_files(pair: KeyPair) -> dict[Path, bytes]:
     return {TM_KEY: encode_private_key(pair.private), TM_PUBLIC_KEY: pair.public_base64.encode()}
 
 
+def _new_tm_key_files(pair: KeyPair) -> dict[Path, bytes]:
+    return {UNUSED_TM_KEY: pair.public_base64.encode(), **tm_key_files(pair)}
+
+
 def add_tm_key(directory: Path) -> None:
     """Generates a TM key for a node that has none. Keeps a key from the user or from an earlier call, and adds its
     public half if that is missing.
@@ -170,7 +177,7 @@ def add_tm_key(directory: Path) -> None:
     except TmKeyError as error:
         hint = _UNLOCK if "is locked" in error.message else "move it away, and the node gets a new key"
         raise CorruptFileError(error.message, hint=hint) from None
-    files = {path: content for path, content in tm_key_files(pair).items() if not (has_key and path == TM_KEY)}
+    files = {TM_PUBLIC_KEY: tm_key_files(pair)[TM_PUBLIC_KEY]} if has_key else _new_tm_key_files(pair)
     _write_files(directory, files, write_atomic)
 
 

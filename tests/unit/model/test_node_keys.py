@@ -19,13 +19,17 @@ from quorumkit.errors import CorruptFileError
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.keystores import opens
 from quorumkit.model.node_keys import (
+    UNUSED_TM_KEY,
     NodeSecrets,
     PublicIdentity,
     check_identity,
+    complete_secrets,
     generate_secrets,
     load_identity,
+    write_own_keys,
     write_secrets,
 )
+from quorumkit.model.tm_keys import generate_key_pair
 
 NODEKEY = "data/geth/nodekey"
 
@@ -103,6 +107,19 @@ def test_keys_are_never_overwritten(node: Path, kept: str) -> None:
     with pytest.raises(FileExistsError):
         write_secrets(node, generate_secrets())
     assert {path: path.read_bytes() for path in node.rglob("*") if path.is_file()} == before
+
+
+def test_only_a_generated_tm_key_counts_as_unused(tmp_path: Path) -> None:
+    written, generated, brought, half = (tmp_path / name for name in ("written", "generated", "brought", "half"))
+    write_secrets(written, generate_secrets(transaction_manager=True))
+    for directory in (brought, half):
+        write_own_keys(directory, (), generate_key_pair())
+    (half / "tm/tm.pub").unlink()
+    for directory in (generated, brought, half):
+        complete_secrets(directory, transaction_manager=True, further=None)
+    for directory in (written, generated):
+        assert (directory / UNUSED_TM_KEY).read_text() == load_identity(directory).tm_key
+    assert not any((directory / UNUSED_TM_KEY).exists() for directory in (brought, half))
 
 
 def test_second_keystore_is_not_added(node: Path) -> None:

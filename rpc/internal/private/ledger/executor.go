@@ -33,6 +33,7 @@ type Executor struct {
 	isCurrent       atomic.Bool   // the node has had the payloads of all members that answer, since Follow last looked
 	always          []string      // see Settings
 	ExcludesEarlier func() bool   // see Settings
+	NewKeyFile      string        // see Settings
 
 	// Only Follow uses these fields.
 	arrived        *uint64       // cursor of the arrivals

@@ -127,7 +127,7 @@ func (x *Executor) Connect(ctx context.Context) error {
 		return err
 	}
 	_, err = x.Store.Load(statedb.Key(statedb.ServedKey), &x.served)
-	if err = errors.Join(err, x.completeUntaggedIndex(ctx), x.loadAlwaysSince(ctx)); err != nil {
+	if err = errors.Join(err, x.completeUntaggedIndex(ctx), x.loadAlwaysSince(ctx), x.endUntaggedForNewKey()); err != nil {
 		return err
 	}
 	// Payloads that arrive from here on are noticed, even if their blocks are read before.

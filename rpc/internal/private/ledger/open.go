@@ -32,6 +32,8 @@ type Settings struct {
 
 	// ExcludesEarlierReleases reports whether releases from before version 4 cannot follow the chain. It may be nil.
 	ExcludesEarlierReleases func() bool
+	// NewKeyFile has the node's public key from when that was generated until the node first starts. It need not exist.
+	NewKeyFile string
 
 	// Publish sends the records and announcements.
 	Publish wire.Publisher
@@ -58,7 +60,10 @@ func Open(settings Settings) (*Executor, error) {
 		Ledger: l, geth: geth, Manager: manager, Agreement: agreed, always: settings.Always, ExcludesEarlier: settings.ExcludesEarlierReleases,
 		Chain: &evm.Chain{Geth: geth, Manager: manager, Registry: &l.Registry, RulesContract: settings.RulesContract, IdleTime: settings.IdleTime},
 		wake:  make(chan struct{}, 1), resumeFrom: 1, subscribers: map[chan statedb.Block]bool{}, acknowledged: map[common.Hash]bool{},
-		UntaggedNeeded: time.Now(),
+		NewKeyFile: settings.NewKeyFile, UntaggedNeeded: time.Now(),
+	}
+	if x.ExcludesEarlier == nil {
+		x.ExcludesEarlier = func() bool { return false }
 	}
 	agreed.MarkerAccounts, agreed.height, agreed.onCurrent = settings.MarkerAccounts, x.Chain.Height, x.noteCurrent
 	agreed.onMembers = func() { x.OnDecision() }

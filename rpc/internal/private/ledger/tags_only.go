@@ -2,6 +2,8 @@ package ledger
 
 import (
 	"errors"
+	"io/fs"
+	"os"
 	"slices"
 	"time"
 
@@ -15,7 +17,27 @@ import (
 
 // The rule of isolation needs an end of the payloads without tags. Any member can deliver one late, for a group that it has made
 // up, and all later blocks then run again. So a node stops taking them for good once all members run version 4 and all its groups
-// are final, which in a new network is from its first block on. The markers that have counted until then keep counting, so that a rebuilt state is the same.
+// are final. In a network that earlier releases cannot follow, a node without a past never takes them: a founder, as the chain has
+// no marker yet, and a node that joins later, as its key is new. The markers that have counted until the end keep counting, so that
+// a rebuilt state is the same.
+
+// endUntaggedForNewKey ends the payloads without tags at the first start with a key that was made for this node. Nobody can have
+// sent one to that key. The file that names the key is deleted before any block runs, as the key then begins to have a past.
+func (x *Executor) endUntaggedForNewKey() error {
+	key, err := os.ReadFile(x.NewKeyFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	isUnused, storeErr := x.Store.HasNoMarkers() // an earlier release leaves the file
+	isNew := isUnused && slices.Equal(x.Manager.LastIdentity().Keys, []string{string(key)})
+	if err = errors.Join(err, storeErr); err == nil && isNew && x.ExcludesEarlier() {
+		err = x.takeOnlyTags()
+	}
+	if err != nil {
+		return err
+	}
+	return os.Remove(x.NewKeyFile)
+}
 
 // noteUntaggedNeeded notes the time if payloads without tags are still needed. It returns the time from which they can end.
 func (x *Executor) noteUntaggedNeeded() (time.Time, error) {
@@ -43,7 +65,12 @@ func (x *Executor) EndUntagged(next *statedb.Fetched) error {
 	if err != nil || int64(next.Header.Time) < end.Unix() || time.Now().Before(end) {
 		return err
 	}
-	err = x.Store.Records(x.Head.Number, func(_ uint64, found *statedb.StoredBlock) (more bool, err error) {
+	return x.takeOnlyTags()
+}
+
+// takeOnlyTags stores the end of the payloads without tags, and the markers that have counted until now.
+func (x *Executor) takeOnlyTags() error {
+	err := x.Store.Records(x.Head.Number, func(_ uint64, found *statedb.StoredBlock) (more bool, err error) {
 		for _, receipt := range found.Receipts {
 			if receipt.Group == (common.Hash{}) {
 				err = errors.Join(err, x.Journal.Db.Set(statedb.Key(statedb.HasRunKey, receipt.Transaction[:]), []byte{1}, pebble.NoSync))
@@ -64,7 +91,7 @@ func (x *Executor) EndUntagged(next *statedb.Fetched) error {
 // needsUntagged reports whether a member may still send payloads without tags, or may have some that this node lacks.
 func (x *Executor) needsUntagged(isUnused bool) bool {
 	// A member can claim any version, so a new network does not ask.
-	members, isNew := x.Manager.LastIdentity().Members, isUnused && x.ExcludesEarlier != nil && x.ExcludesEarlier()
+	members, isNew := x.Manager.LastIdentity().Members, isUnused && x.ExcludesEarlier()
 	isOutdated := func(m tm.Member) bool { return m.IsMember && m.Version < wire.Version4 }
 	if !isNew && (len(members) == 0 || slices.ContainsFunc(members, isOutdated)) || len(x.NotFinal()) > 0 {
 		return true

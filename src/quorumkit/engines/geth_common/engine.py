@@ -15,6 +15,7 @@ from quorumkit.engines.geth_common.json_rpc import rpc_settings
 from quorumkit.engines.geth_common.log_messages import SIGNED_RECENTLY, exit_reason
 from quorumkit.errors import EngineError
 from quorumkit.model.engine import BuiltInContract, GenesisContent, NamedPort, PrivateTransactions
+from quorumkit.model.node_keys import UNUSED_TM_KEY
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import ProcessSpec
@@ -77,10 +78,11 @@ EXCLUDED = (
     Path("data/geth/LOCK"),
     Path("data/geth/nodes"),
     _JWT_SECRET,
+    UNUSED_TM_KEY,
     *(Path(top, "damaged") for top in ("data", "cometbft")),
 )
-"""Files to leave out of a node's copy: the client's lock, its known peers, the secret of its Engine API, and the
-stores that a repair has set aside."""
+"""Files to leave out of a node's copy: the client's lock, its known peers, the secret of its Engine API, a
+claim that holds only until the node's first start, and the stores that a repair has set aside."""
 
 MAX_HANDSHAKES = 1000
 """Limit for concurrent handshakes of peers. A peer's identity is known only after the handshake: with the clients'

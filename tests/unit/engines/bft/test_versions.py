@@ -24,6 +24,7 @@ from quorumkit.engines.bft.versions.version_files import (
 )
 from quorumkit.engines.go_program import write_source
 from quorumkit.errors import METHOD_NOT_FOUND, NodeError, RestartNeededError, RpcError, UsageError
+from quorumkit.model.node_keys import UNUSED_TM_KEY
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.rules import AT_ONCE, Change, switch_name
@@ -34,6 +35,7 @@ from quorumkit.operations.governance import cometbft_switch
 from quorumkit.operations.governance.rules import set_rule
 from quorumkit.operations.lifecycle.cometbft_choice import versions_after
 from quorumkit.util.reporting import silent
+from quorumkit.util.tasks import background_tasks
 from support.problems import assert_ends
 from support.rules_network import RulesNetwork
 from support.waiting import until
@@ -235,6 +237,21 @@ async def test_node_keeps_its_choice_and_restarts_for_the_switch(nodes, tmp_path
     write_versions(directory, replace(READY, agreed=V1))
     with pytest.raises(RestartNeededError, match=f"{V0} to {V1}"):
         await serving
+
+
+@pytest.mark.parametrize("has_answers", [False, True])
+async def test_key_stays_unused_only_if_peers_have_told_the_version(has_answers, nodes, tmp_path):
+    directory = tmp_path / "node1"
+    (directory / VERSIONS_FILE).unlink()
+    (directory / UNUSED_TM_KEY).parent.mkdir(exist_ok=True)
+    (directory / UNUSED_TM_KEY).touch()
+    if not has_answers:
+        nodes.forged |= {"node2", "node3"}
+        nodes.chain.stopped.add("node4")
+    context = Mock(directory=directory, record=lambda: nodes.chain.records["node1"])
+    async with background_tasks(choice.serve(context, (V0, V1))):
+        await until(lambda: context.ready.called)
+    assert (directory / UNUSED_TM_KEY).exists() == has_answers
 
 
 @pytest.mark.parametrize("has_blocks", [False, True])

@@ -11,6 +11,7 @@ from quorumkit.engines.bft.versions.peer_versions import ask_versions
 from quorumkit.engines.bft.versions.version_files import VERSIONS_FILE, has_blocks, read_versions, write_versions
 from quorumkit.engines.process_spec import TaskContext
 from quorumkit.errors import NodeError, RestartNeededError
+from quorumkit.model.node_keys import UNUSED_TM_KEY
 from quorumkit.model.versions import FIRST_COMETBFT, SWITCHES, Versions, is_at_least, newest_of
 
 _POLL = 0.5  # seconds
@@ -43,11 +44,15 @@ async def serve(context: TaskContext, installed: Sequence[str]) -> None:
     directory, record = context.directory, context.record()
     stored = read_versions(directory)
     own = replace(stored or Versions(), quorumkit=__version__, geth=record.engine.version, installed=tuple(installed))
+    is_guess = False
     if stored is None:
         answers = (await ask_versions(record)).by_node.values()
         own = replace(own, agreed=first_agreed(own, answers, peers=len(record.peers), has_blocks=has_blocks(directory)))
+        is_guess = not answers
     own = replace(own, cometbft=own.to_run)
     try:
+        if is_guess:  # members may run earlier releases after all, which send payloads without tags
+            (directory / UNUSED_TM_KEY).unlink(missing_ok=True)
         if own.agreed == FIRST_COMETBFT and FIRST_COMETBFT not in installed:
             # The file tells `up` what to build. A node with blocks needs none for that, and asks its peers again.
             if not has_blocks(directory):
