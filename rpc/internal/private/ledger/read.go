@@ -76,13 +76,7 @@ func (r *Reader) Receipt(tx common.Hash, block uint64) (*wire.Receipt, error) {
 
 // FinalGroupOf returns the group of a contract in a block, or zero unless only tagged transactions could change it there.
 func (r *Reader) FinalGroupOf(a common.Address, block uint64) (common.Hash, error) {
-	return readState(r, block-1, func(state *statedb.State) (common.Hash, error) {
-		contract, err := state.Account(a)
-		if contract == nil || !r.Registry.Standing(contract.Parties).NeedsTagsIn(block) {
-			return common.Hash{}, err
-		}
-		return contract.Parties, err
-	})
+	return readState(r, block-1, func(state *statedb.State) (common.Hash, error) { return r.Registry.ProtectedGroupOf(state, a) })
 }
 
 // Results returns the receipts and logs of a block that has run.

@@ -42,8 +42,17 @@ func IndexUntagged(batch *pebble.Batch, group common.Hash, block uint64, receipt
 
 // IsProtected reports whether an address has a contract that payloads without tags can no longer change in the block after a state.
 func (r *Registry) IsProtected(state *State, a common.Address) (bool, error) {
+	group, err := r.ProtectedGroupOf(state, a)
+	return group != common.Hash{}, err
+}
+
+// ProtectedGroupOf returns the group of such a contract, and otherwise zero.
+func (r *Registry) ProtectedGroupOf(state *State, a common.Address) (common.Hash, error) {
 	found, err := state.Account(a)
-	return found != nil && r.Standing(found.Parties).NeedsTagsIn(state.Block+1), err
+	if found == nil || !r.Standing(found.Parties).NeedsTagsIn(state.Block+1) {
+		return common.Hash{}, err
+	}
+	return found.Parties, err
 }
 
 var ErrFinalGroup = errors.New("the change concerns a group whose results have become final: propose it again")
