@@ -224,7 +224,7 @@ class ProcessPlatform:
                 is_temporary = not self._exchanged and _BINARY in process.cmdline()
                 unit = Unit("unknown", build=ClientBuild("") if is_temporary else None)
             elif program in self._started:
-                unit = Unit("failed", f"the node program exited: {program.last_error()}")
+                unit = Unit("failed", f"the node program exited: {await asyncio.to_thread(program.last_error)}")
             else:
                 continue
             units |= dict.fromkeys(self._programs.carried_by(program), unit)
