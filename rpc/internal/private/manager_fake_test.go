@@ -44,6 +44,7 @@ type fakeManager struct {
 	asked       int
 	verified    int               // records
 	version     int               // payload version that the others see; 0 for version 3
+	declared    int               // by the executor; the others see that instead of the latest version
 	hasLeft     bool              // the party is no member any more
 	comparisons map[string]string // progress of the comparison with each party; done by default
 	suspects    []string          // parties that the executor has asked to compare with
@@ -107,12 +108,19 @@ func (n *network) manager(party string) *fakeManager {
 	return m
 }
 
-func (m *fakeManager) parties(*http.Request) (any, error) {
+func (m *fakeManager) parties(request *http.Request) (any, error) {
+	var own struct{ Version int }
+	json.NewDecoder(request.Body).Decode(&own)
+	m.declared = own.Version
 	var members []tm.Member
 	for _, party := range slices.Sorted(maps.Keys(m.network.managers)) {
 		other := m.network.managers[party]
+		version := cmp.Or(other.version, wire.Version3)
+		if version == wire.LatestVersion {
+			version = max(version, other.declared)
+		}
 		members = append(members, tm.Member{
-			Key: party, IsMember: !other.hasLeft, Version: cmp.Or(other.version, wire.Version3), Comparison: m.comparisons[party],
+			Key: party, IsMember: !other.hasLeft, Version: version, Comparison: m.comparisons[party],
 			Account: other.account, Name: other.name,
 		})
 	}

@@ -13,7 +13,7 @@ import (
 func TestConcurrentPayloadsReachOnlyTheirOwnParties(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
-	manager := tm.NewClient(n.managers["A"].socket, wire.Version3)
+	manager := tm.NewClient(n.managers["A"].socket, func() int { return wire.Version3 })
 	const tooLargeForABatch = 16 << 10
 	var all sync.WaitGroup
 	for i := range 300 {

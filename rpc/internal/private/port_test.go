@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"math/big"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -370,160 +368,28 @@ func TestUnannouncedCallHasOneReceiptAtAPartyThatHasReturned(t *testing.T) {
 	c.wantOneStatus("A, C, C while it recovers", atA, first, c.statusAt(c.portOf(restored), tx.Hash()))
 }
 
-// Nobody cheats. All members have upgraded, and a group is not final, as one of its parties has departed. B has lost its
-// payloads and its private state, and A is still sending them, or is away.
-func TestNodeThatHasLostAGroupWithoutTagsDoesNotGuess(t *testing.T) {
+// D chooses a stored creation whose hash is valid public creation code. The private creation then collides.
+func TestStoredCreationThatSucceedsInPublicHasOneCode(t *testing.T) {
 	t.Parallel()
-	for _, comparison := range []string{tm.Comparing, tm.ComparisonFailed} {
-		t.Run(comparison, func(t *testing.T) {
-			t.Parallel()
-			c := newConsortium(newNetwork(t, abc...), 0)
-			a, b := c.nodes["A"], c.nodes["B"]
-			_, contract := c.private(a, 0, nil, box, abc...)
-			c.commit(c.all()...)
-			c.set(a, 0, contract, 0, 42, abc...)
-			failed, _ := c.private(a, 0, nil, []byte{byte(vm.INVALID)}, abc...)
-			c.commit(c.all()...)
-			c.stops["C"]()
-			c.edit("C", hasLeft, a, b)
-			c.upgrade(a, b)
-			c.commit(a, b)
-			call := fmt.Sprintf(`[{"to":"%v","data":"0x00"},"latest"]`, contract)
-			if before := c.portOf(b)("eth_call", call); !strings.HasSuffix(before.Get("result").Str, "2a") || c.statusAt(c.portOf(b), failed) != "0x0" {
-				t.Fatal("the scene is wrong:", before.Raw)
-			}
-			c.stops["B"]()
-			c.setComparison("B", "A", comparison)
-			c.edit("B", func(m *fakeManager) { m.payloads = map[string]*tm.Payload{} })
-			b = c.rebuild("B")
-			c.commit()
-			port := c.portOf(b)
-			if answer := port("eth_call", call); !answer.Get("error").Exists() {
-				t.Error("the call has returned 42, and now returns", answer.Get("result").Raw)
-			}
-			status := port("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, failed)).Get("result.status").Str
-			c.wantOneStatus("B, B while it recovers", "0x0", status)
-			raw, _ := c.sign(3, &contract, write(0, 7)).MarshalBinary()
-			if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))); !strings.Contains(answer.Get("error.message").Str, "private") {
-				t.Error("data for the private contract is not refused:", answer.Raw)
-			}
-		})
+	c, a, _, d := finalBoxes(t)
+	code := slices.Concat(box, word(0))
+	for i := uint64(1); tm.StoredHash(code, storedSecret, "D")[0] != byte(vm.STOP); i++ {
+		code = slices.Concat(box, word(i))
 	}
-}
-
-// inNewNetwork starts a node with empty stores in a network that earlier releases cannot follow.
-func (n *network) inNewNetwork(party string) *Node {
-	x := n.node(party, n.TempDir())
-	x.ExcludesEarlier = func() bool { return true }
-	n.start(x)
-	return x
-}
-
-// D claims an earlier release, and so could keep C taking payloads without tags for ever.
-func TestNodeWithANewKeyNeverTakesPayloadsWithoutTags(t *testing.T) {
-	t.Parallel()
-	for _, scene := range []struct {
-		name, newKey                string
-		excludesEarlier, isTagsOnly bool
-	}{
-		{"a new key", "C", true, true},
-		{"the file names another key", "Z", true, false},
-		{"members may run earlier releases", "C", false, false},
-	} {
-		t.Run(scene.name, func(t *testing.T) {
-			t.Parallel()
-			n := newNetwork(t, allParties...).upgrade()
-			a, d := n.inNewNetwork("A"), n.inNewNetwork("D")
-			n.awaitTagsOnly(a, d)
-			n.private(a, 0, nil, box, "D")
-			n.edit("D", func(m *fakeManager) { m.version = wire.Version3 })
-			_, planted := n.force(d, 1, wire.Transaction{Data: box, Parties: []string{"C", "D"}})
-			n.commit(a, d)
-			n.commit(a, d)
-
-			c := n.node("C", t.TempDir())
-			c.ExcludesEarlier, c.NewKeyFile = func() bool { return scene.excludesEarlier }, filepath.Join(t.TempDir(), "unused")
-			if err := os.WriteFile(c.NewKeyFile, []byte(scene.newKey), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			n.start(c)
-			n.commit(c)
-			if parties, _ := c.Contract(planted); c.Status().TagsOnly != scene.isTagsOnly || (parties == nil) != scene.isTagsOnly {
-				t.Errorf("tagsOnly is %v, and the contract without a tag has the parties %v", c.Status().TagsOnly, parties)
-			}
-			if _, err := os.Stat(c.NewKeyFile); err == nil {
-				t.Error("the key still counts as new, and would after a loss of the node's data")
-			}
-		})
-	}
-}
-
-// Nobody cheats, and the network has never had a payload without a tag. C joins while D is down.
-func TestNodeThatJoinsANewNetworkAnswersWhileAMemberIsAway(t *testing.T) {
-	t.Parallel()
-	n := newNetwork(t, allParties...).upgrade()
-	a, b := n.inNewNetwork("A"), n.inNewNetwork("B")
-	n.awaitTagsOnly(a, b)
-	marker, _ := n.private(a, 0, nil, box, "B")
-	block := n.commit(a, b)
-	n.commit(a, b)
-	n.setComparison("C", "D", tm.ComparisonFailed)
-	c := n.inNewNetwork("C")
-	n.commit(c)
-	port, unused := n.portOf(c), common.Address{9, 9, 9}
-	raw, _ := n.sign(3, &unused, write(0, 7)).MarshalBinary()
-	for method, params := range map[string]string{
-		"eth_getLogs":               `[{"fromBlock":"0x1"}]`,
-		"eth_getBlockReceipts":      fmt.Sprintf(`["0x%x"]`, block),
-		"eth_getTransactionReceipt": fmt.Sprintf(`["%v"]`, marker),
-		"eth_getCode":               fmt.Sprintf(`["%v","latest"]`, unused),
-		"eth_getBalance":            fmt.Sprintf(`["%v","latest"]`, unused),
-		"eth_sendRawTransaction":    fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw)),
-	} {
-		if answer := port(method, params); answer.Get("error").Exists() {
-			t.Error(method, "is refused:", answer.Get("error.message").Str)
+	tx := c.stored("D", nil, code)
+	contract := crypto.CreateAddress(c.account(2), tx.Nonce())
+	c.withholding("D", []string{"A"}, func() {
+		if err := d.DeliverStored(t.Context(), tx, &wire.Transaction{Data: code}, "", abd); err != nil {
+			t.Fatal(err)
 		}
-	}
-}
-
-// Nobody cheats. B has ended the payloads without tags, and then repairs its payloads and its private state. The journal lasts.
-// The other parties are away, or need more than a minute.
-func TestTagsOnlyNodeDoesNotGuessDuringARepair(t *testing.T) {
-	t.Parallel()
-	for name, isRemoved := range map[string]bool{"the only creation has failed": false, "B has left the contract": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := newConsortium(newNetwork(t, abc...), 0)
-			a, b := c.nodes["A"], c.nodes["B"]
-			var contract common.Address
-			if isRemoved {
-				_, contract = c.private(a, 0, nil, box, abc...)
-				c.commit(c.all()...)
-				c.set(a, 0, contract, 0, 42, abc...)
-			}
-			failed, _ := c.private(a, 0, nil, []byte{byte(vm.INVALID)}, abc...)
-			block := c.commit(c.all()...)
-			if isRemoved {
-				c.change(c.nodes, "A", removing("B", contract))
-			}
-			c.upgrade(c.all()...)
-			c.awaitTagsOnly(b)
-			call := fmt.Sprintf(`[{"to":"%v","data":"0x00"},"0x%x"]`, contract, block)
-			before := c.portOf(b)("eth_call", call).Get("result").Str
-			if status := c.statusAt(c.portOf(b), failed); status != "0x0" {
-				t.Fatal("the scene is wrong:", status)
-			}
-			c.stops["B"]()
-			c.edit("B", func(m *fakeManager) {
-				m.payloads, m.comparisons = map[string]*tm.Payload{}, map[string]string{"A": tm.ComparisonFailed, "C": tm.ComparisonFailed}
-			})
-			b = c.rebuild("B")
-			c.commit(b)
-			port := c.portOf(b)
-			c.wantOneStatus("B, B during the repair", "0x0", port("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, failed)).Get("result.status").Str)
-			if answer := port("eth_call", call); isRemoved && !answer.Get("error").Exists() && answer.Get("result").Str != before {
-				t.Errorf("the call has returned %q, and now returns %s", before, answer.Get("result").Raw)
-			}
-		})
+	})
+	c.publish(tx)
+	block := c.commit(c.all()...)
+	port, params := c.portOf(a), fmt.Sprintf(`["%v","0x%x"]`, contract, block)
+	first := port("eth_getCode", params)
+	c.deliver("D", "A")
+	c.untilFree(a)
+	if second := port("eth_getCode", params); first.Get("result").Exists() && first.Get("result").Raw != second.Get("result").Raw {
+		t.Errorf("the code at block %d was %s, and is %s", block, first.Get("result").Raw, second.Raw)
 	}
 }

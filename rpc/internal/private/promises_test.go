@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/private/changes"
@@ -200,51 +199,6 @@ func TestHeldWiderGroupHidesNoNewerContractOfAnother(t *testing.T) {
 	c.wantReceipt(tx, "", a, b)
 }
 
-func TestPayloadsWithoutTagsEndForGoodAndEarlierOnesStillCount(t *testing.T) {
-	t.Parallel()
-	c := newConsortium(newNetwork(t, allParties...), 0)
-	c.createBoxes()
-	a, d, contract := c.nodes["A"], c.nodes["D"], c.contracts[2]
-	c.set(a, 0, contract, 0, 5, "B")
-	message, _ := c.force(c.nodes["C"], 0, wire.Transaction{To: &common.Address{1}, Message: true, Parties: []string{"A", "C"}})
-	var late common.Hash
-	c.edit("D", func(m *fakeManager) { m.isCutOff = true }) // its digest would name the contract
-	c.withholding("D", honestParties, func() { late, _ = c.force(d, 1, wire.Transaction{Data: box, Parties: []string{"A", "D", "Z"}}) })
-	c.commit(c.all()...)
-	if a.Status().TagsOnly {
-		t.Fatal("no member has upgraded")
-	}
-	c.upgrade(c.all()...).awaitTagsOnly(a)
-
-	blocks := a.Blocks(t.Context())
-	c.edit("C", func(m *fakeManager) { m.version = wire.Version3 }, a)
-	c.deliver("D", "A")
-	c.untilFree(a)
-	for len(blocks) > 0 {
-		if block := <-blocks; block.Removed {
-			t.Error("block", block.Number, "was undone")
-		}
-	}
-	a = c.rebuild("A")
-	c.untilFree(a)
-	c.wantReceipt(message, "", a)
-	c.wantValue(contract, 0, 5, a)
-	if receipt, err := a.servedReceipt(late); receipt != nil || err != nil {
-		t.Error(receipt, err)
-	}
-	_, err := a.deliverNow(t.Context(), &wire.Transaction{Data: box}, "", []string{"C"})
-	c.wantError(err, "upgrade C")
-}
-
-func TestNewNetworkTakesNoPayloadsWithoutTagsWhateverAMemberClaims(t *testing.T) {
-	t.Parallel()
-	n := newNetwork(t, "A", "D")
-	n.managers["A"].version = wire.LatestVersion
-	a := n.inNewNetwork("A")
-	n.commit(a)
-	n.awaitTagsOnly(a)
-}
-
 func TestListWithALineBreakIsNoOtherList(t *testing.T) {
 	if joined := []string{"A\nB", "D"}; wire.PartiesHash(joined) == wire.PartiesHash(abd) || wire.IsSet(joined) || wire.PartiesHash([]string{""}) == wire.PartiesHash(nil) {
 		t.Error("a malformed list passes for a set of parties")
@@ -291,22 +245,6 @@ func TestWitnessCannotEraseTheContractThatItHasHandedOver(t *testing.T) {
 	c.commit(a)
 	c.wantReceipt(tx.Hash(), "collision", a)
 	c.wantContract(a, contract, changes.ContractActive, "A")
-}
-
-func TestOldBlockDoesNotEndThePayloadsWithoutTags(t *testing.T) {
-	t.Parallel()
-	n := newNetwork(t, "A").upgrade()
-	n.commit()
-	a := n.node("A", t.TempDir())
-	a.UntaggedNeeded = time.Now().Add(-time.Hour)
-	a.Manager.Refresh(t.Context(), nil)
-	defer a.Close()
-	for _, age := range []time.Duration{2 * time.Hour, 0} {
-		next := &statedb.Fetched{Header: &types.Header{Number: common.Big1, Time: uint64(time.Now().Add(-age).Unix())}}
-		if err := a.EndUntagged(next); err != nil || a.Journal.IsTagsOnly.Load() != (age == 0) {
-			t.Error(age, err)
-		}
-	}
 }
 
 // A is the cheat here, as its key sorts first.
@@ -379,37 +317,6 @@ func TestRetiredKeyCannotBlockItsOwnersVote(t *testing.T) {
 	}
 }
 
-func TestHandoverWithoutTagsCanArriveLateOnANodeThatRebuilds(t *testing.T) {
-	t.Parallel()
-	c := newConsortium(newNetwork(t, ab...), 0)
-	a, b := c.nodes["A"], c.nodes["B"]
-	_, contract := c.private(a, 0, nil, box)
-	c.commit(a, b)
-	c.change(c.nodes, "A", adding("B", contract))
-	tx := c.set(a, 0, contract, 1, 11, "B")
-	written := c.commit(a, b)
-	c.upgrade(a, b).awaitTagsOnly(a, b)
-	late := map[string]*tm.Payload{}
-	c.edit("B", func(m *fakeManager) {
-		for name, payload := range m.payloads {
-			if !json.Valid(payload.Payload) { // the handover
-				late[name] = payload
-				delete(m.payloads, name)
-			}
-		}
-	})
-	b = c.rebuild("B")
-	c.commit(b)
-	c.edit("B", func(m *fakeManager) {
-		for name, payload := range late {
-			m.take([]byte(name), payload)
-		}
-	})
-	c.until("the write has run", func() bool { r, _ := b.Receipt(tx, written); return r != nil && r.Status == 1 })
-	c.commit(b)
-	c.wantReceipt(tx, "", b)
-}
-
 func TestChainIDOfAGroupWithADeniedPartyCannotBeClaimed(t *testing.T) {
 	t.Parallel()
 	c, a, _, d := finalBoxes(t)
@@ -476,6 +383,47 @@ func TestPausedGroupGetsNoNewSecret(t *testing.T) {
 	kept := a.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: c.commit(a, b), Number: 1}, abd, nil)
 	if a.NameBlock(t.Context(), kept); c.signsForD(kept, ab...) {
 		t.Error("the nodes have signed an opening that D can publish after their vote")
+	}
+}
+
+// A node knows the end of a secret while the block still runs, and so before it knows whether that block pauses the group.
+func TestOpeningIsSignedOnlyAfterTheBlockThatEndsTheSecret(t *testing.T) {
+	t.Parallel()
+	c, a, b, _ := finalBoxes(t)
+	c.stops["D"]()
+	before := a.Block()
+	closing := a.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: before, Number: 1, Span: wire.Span{First: 1, Last: 1}}, abd, ab)
+	a.NameBlock(t.Context(), closing)
+	c.signedBy(closing, "D")
+	for _, block := range []uint64{before, c.commit(a, b)} {
+		opening := a.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: block, Number: 1}, abd, nil)
+		if a.NameBlock(t.Context(), opening); c.signsForD(opening, ab...) != (block > before) {
+			t.Error("the answer is wrong for an opening at block", block, "after the secret was in use at block", before)
+		}
+	}
+}
+
+// D shares no group with A. It puts the name of a payload into many blocks, and then sends that payload again and again.
+func TestStrangerCannotStopAGroupWithArrivals(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, abd...).upgrade()
+	a, b := n.inNewNetwork("A"), n.inNewNetwork("B")
+	_, contract := n.private(a, 0, nil, box, "B")
+	name := tm.NameOf("D", common.Hash{1})
+	for range 100 {
+		n.public(1, &wire.MarkerAddress, name[:tm.HashBytes])
+		n.commit()
+	}
+	n.commit(a, b)
+	go func() {
+		for ; t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
+			n.edit("A", func(m *fakeManager) { m.take(name, &tm.Payload{Payload: []byte{1}, Sender: "D"}) })
+		}
+	}()
+	for value := range uint64(5) {
+		n.set(b, 0, contract, 0, value, "A")
+		n.commit(a, b)
+		n.wantValue(contract, 0, value, a, b)
 	}
 }
 

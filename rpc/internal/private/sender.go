@@ -461,12 +461,12 @@ func (s *Sender) asExecuted(t *wire.Transaction) (wire.Transaction, error) {
 	return executed, err
 }
 
-// checkTagged refuses to send a payload without a tag once the node has ended those.
+// checkTagged refuses to send a payload without a tag once this node or one of the parties has ended those.
 func (s *Sender) checkTagged(d *draft) error {
-	if d.key != nil || !s.Journal.IsTagsOnly.Load() {
+	if d.key != nil || !s.NeedsTags(s.manager.LastIdentity(), d.Parties) {
 		return nil
 	} else if len(d.identity.Outdated(d.Parties, wire.Version4)) > 0 {
-		return wire.ErrOutdated(s.manager, "a private transaction with this node", d.Parties, wire.Version4)
+		return wire.ErrOutdated(s.manager, "a private transaction with a node that takes only tagged payloads", d.Parties, wire.Version4)
 	}
 	return statedb.ErrFinalGroup
 }

@@ -43,7 +43,7 @@ const (
 // Client is safe for concurrent use.
 type Client struct {
 	http    http.Client
-	version int // the highest payload version that this node runs
+	version func() int // the highest payload version that this node runs
 	cached  atomic.Pointer[Identity]
 	asking  chan struct{} // has an element while Identity asks
 	sends   combine.Queue[outgoing, []byte]
@@ -58,7 +58,7 @@ type outgoing struct {
 }
 
 // NewClient returns a client that declares this payload version to the other members. It connects on first use.
-func NewClient(socket string, version int) *Client {
+func NewClient(socket string, version func() int) *Client {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}

@@ -83,7 +83,7 @@ func (m *Client) Identity(ctx context.Context) (*Identity, error) {
 // in `askVersions` for theirs.
 func (m *Client) Refresh(ctx context.Context, askVersions []string) (*Identity, error) {
 	answer := &Identity{Names: map[string]string{}}
-	request := map[string]any{"version": m.version, "ask": askVersions}
+	request := map[string]any{"version": m.version(), "ask": askVersions}
 	if err := m.ask(ctx, http.MethodPost, "/parties", request, answer); err != nil {
 		return nil, err
 	}

@@ -20,6 +20,7 @@ from quorumkit.model.genesis_state import accounts_in, rows_in
 from quorumkit.model.node_keys import (
     TM_KEY,
     TM_PUBLIC_KEY,
+    UNUSED_TM_KEY,
     check_identity,
     generate_secrets,
     load_keystore,
@@ -140,6 +141,7 @@ def copy_keys(old: OpenNetwork, directory: NetworkDirectory, spec: NetworkSpec) 
         )
         with staged_directory(target) as stage:
             write_secrets(stage, secrets, staged=True)
+            (stage / UNUSED_TM_KEY).unlink(missing_ok=True)  # the key was not generated here
             sync_trees([stage])
     if old.directory.mnemonic.exists():
         write_atomic(directory.mnemonic, old.directory.mnemonic.read_bytes(), mode=SECRET_MODE)

@@ -19,7 +19,7 @@ import (
 // goes without a tag, as its group cannot be final yet.
 func (k *Keeper) KeyFor(ctx context.Context, t *wire.Transaction) (*wire.TagKey, error) {
 	group := wire.PartiesHash(t.Parties)
-	if g := k.Registry.Standing(group); g.IsOpen() && (g.IsFinal() || !k.Journal.IsTagsOnly.Load()) {
+	if g := k.Registry.Standing(group); g.IsOpen() && (g.IsFinal() || !k.needsTags(t.Parties)) {
 		return &g.Key, nil
 	} else if !g.WasOpened() {
 		if isReady, err := k.canBeginFinal(ctx, t); !isReady || err != nil {
@@ -31,15 +31,22 @@ func (k *Keeper) KeyFor(ctx context.Context, t *wire.Transaction) (*wire.TagKey,
 
 // canBeginFinal reports whether a transaction should wait until its group is final. A group that is in use becomes so meanwhile.
 func (k *Keeper) canBeginFinal(ctx context.Context, t *wire.Transaction) (bool, error) {
-	isTagsOnly := k.Journal.IsTagsOnly.Load()
-	if group := wire.PartiesHash(t.Parties); !isTagsOnly && (k.Size(group) > 0 || k.hasSentUntagged(group)) {
+	if group := wire.PartiesHash(t.Parties); !k.needsTags(t.Parties) && (k.Size(group) > 0 || k.hasSentUntagged(group)) {
 		return false, nil
 	}
-	if version, err := k.manager.CommonVersion(ctx, t.Parties, wire.Version4); version < wire.Version4 || err != nil || isTagsOnly {
+	if version, err := k.manager.CommonVersion(ctx, t.Parties, wire.Version4); version < wire.Version4 || err != nil || k.needsTags(t.Parties) {
 		return version >= wire.Version4, err
 	}
 	readsOthers := t.To == nil && ledger.ReachesOthers(t.Data) && len(k.WiderNotFinal(t.Parties)) > 0
-	return !readsOthers && k.checkNoUntaggedChange(t.Parties) == nil, nil
+	if !readsOthers && k.checkNoUntaggedChange(t.Parties) == nil {
+		return true, nil
+	}
+	_, err := k.manager.Refresh(ctx, t.Parties) // one of them may just have ended the payloads without tags
+	return k.needsTags(t.Parties), err
+}
+
+func (k *Keeper) needsTags(parties []string) bool {
+	return k.NeedsTags(k.manager.LastIdentity(), parties)
 }
 
 // finalKey makes the group of a transaction final, and returns its key.
@@ -97,7 +104,7 @@ func (k *Keeper) Open(ctx context.Context, parties []string, spared common.Addre
 	if g.IsOpen() {
 		return k.AwaitChain(ctx, isOpen)
 	}
-	opening := wire.Decision{Kind: wire.OpenNew, Block: head, Number: uint64(g.Secrets)}
+	opening := wire.Decision{Kind: wire.OpenNew, Block: max(head, g.Key.Closed), Number: uint64(g.Secrets)}
 	if hasPast, err := k.hasPast(parties); err != nil {
 		return err
 	} else if hasPast || g.WasOpened() {
@@ -140,7 +147,9 @@ func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 			return fmt.Errorf("%s is no member of the network", party)
 		}
 	}
-	if g.WasOpened() && k.CurrentHolds()[wire.PartiesHash(m.Parties)].At != 0 { // a cheat could keep the opening until after the vote
+	if m.Decision.Block < g.Key.Closed { // the block that has ended the secret may still be running, and pause the group
+		return statedb.ErrBehind
+	} else if g.WasOpened() && k.CurrentHolds()[wire.PartiesHash(m.Parties)].At != 0 { // a cheat could keep the opening until after the vote
 		return fmt.Errorf("%w, as the group is paused", statedb.ErrBehind)
 	} else if g.WasOpened() {
 		return nil
@@ -160,8 +169,11 @@ func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 }
 
 // checkNoUntaggedChange fails while a change of an earlier version is under way for a group. Its other voters could not know that
-// the group has become final.
+// the group has become final. A party that ignores such a change never approves it, so it need not be waited for.
 func (k *Keeper) checkNoUntaggedChange(parties []string) error {
+	if k.needsTags(parties) {
+		return nil
+	}
 	now, done := k.Inspect()
 	defer done()
 	for address, p := range now.Extensions {
@@ -270,7 +282,7 @@ func (k *Keeper) obstacleOf(parties []string) (outdated []string, text string) {
 		return outdated, k.manager.ListNames(outdated) + " must upgrade"
 	}
 	// A final group cannot read contracts whose past may change, and applications must keep working.
-	mayWait := !k.Registry.Standing(wire.PartiesHash(parties)).WasOpened() && !k.Journal.IsTagsOnly.Load()
+	mayWait := !k.Registry.Standing(wire.PartiesHash(parties)).WasOpened() && !k.needsTags(parties)
 	if wider := k.WiderNotFinal(parties); len(wider) > 0 && mayWait && k.MayReadOthers(parties) {
 		others := wire.Without(wire.Union(wider...), parties...)
 		return identity.Outdated(others, wire.Version4), "its contracts may read those that it shares with " + k.manager.ListNames(others) +

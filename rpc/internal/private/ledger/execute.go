@@ -71,7 +71,7 @@ func (x *Executor) commit(r *blockRun, to statedb.Head, before *statedb.StoredBl
 		return err
 	}
 	isNew := before == nil && x.isAtNewBlock(to.Number)
-	if isNew || r.block.Number() <= x.checked {
+	if err = x.noteHadUntagged(); err == nil && (isNew || r.block.Number() <= x.checked) {
 		err = x.checkBlock(r.block.Number(), stored)
 	}
 	if err = cmp.Or(err, x.moveTo(to, r, stored, before, changed, isNew && err == nil)); err != nil {

@@ -37,6 +37,9 @@ type Executor struct {
 
 	// Only Follow uses these fields.
 	arrived        *uint64       // cursor of the arrivals
+	savedCursor    uint64        // the same in the store, where it moves once the late blocks have run
+	late           []uint64      // blocks that have yet to run again for those arrivals, in order
+	hasRevisited   bool          // one of them has run since resuming last began
 	arriving       chan arrivals // the answer to the open request for arrivals, if any
 	saved          time.Time     // when the head was last saved
 	compared       time.Time     // when the parties were last asked for missing payloads

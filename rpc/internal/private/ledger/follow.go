@@ -71,10 +71,11 @@ func (x *Executor) step(ctx context.Context) (hasMore bool, err error) {
 	} else if err != nil {
 		return false, err
 	}
-	if err := x.rewind(ctx); err != nil {
-		return false, err
+	hasLate, err := x.rewind(ctx)
+	if err == nil {
+		hasMore, err = x.resume(ctx)
 	}
-	if hasMore, err = x.resume(ctx); err == nil {
+	if err == nil {
 		err = x.serveUpToHead(ctx)
 	}
 	if err == nil && !x.Journal.IsTagsOnly.Load() {
@@ -83,7 +84,7 @@ func (x *Executor) step(ctx context.Context) (hasMore bool, err error) {
 	if err == nil {
 		err = x.noteServed()
 	}
-	return hasMore || x.Head.Number < x.present, err
+	return hasLate || hasMore || x.Head.Number < x.present, err
 }
 
 // Connect checks that geth, the transaction manager and the store fit together.
@@ -127,7 +128,7 @@ func (x *Executor) Connect(ctx context.Context) error {
 		return err
 	}
 	_, err = x.Store.Load(statedb.Key(statedb.ServedKey), &x.served)
-	if err = errors.Join(err, x.completeUntaggedIndex(ctx), x.loadAlwaysSince(ctx), x.endUntaggedForNewKey()); err != nil {
+	if err = errors.Join(err, x.completeUntaggedIndex(ctx), x.noteHadUntagged(), x.loadAlwaysSince(ctx), x.endUntaggedForNewKey()); err != nil {
 		return err
 	}
 	// Payloads that arrive from here on are noticed, even if their blocks are read before.

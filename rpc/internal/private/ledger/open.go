@@ -50,13 +50,14 @@ func Open(settings Settings) (*Executor, error) {
 		geth.Close()
 		return nil, err
 	}
-	manager := tm.NewClient(settings.Manager, wire.LatestVersion)
+	var x *Executor
+	manager := tm.NewClient(settings.Manager, func() int { return x.declaredVersion() })
 	agreed := newAgreement(l, manager)
 	if err := agreed.loadShared(settings.Store); err != nil {
 		geth.Close()
 		return nil, errors.Join(err, l.CloseStores())
 	}
-	x := &Executor{
+	x = &Executor{
 		Ledger: l, geth: geth, Manager: manager, Agreement: agreed, always: settings.Always, ExcludesEarlier: settings.ExcludesEarlierReleases,
 		Chain: &evm.Chain{Geth: geth, Manager: manager, Registry: &l.Registry, RulesContract: settings.RulesContract, IdleTime: settings.IdleTime},
 		wake:  make(chan struct{}, 1), resumeFrom: 1, subscribers: map[chan statedb.Block]bool{}, acknowledged: map[common.Hash]bool{},

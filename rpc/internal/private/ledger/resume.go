@@ -28,7 +28,10 @@ const (
 // resume runs the steps that can stop waiting, and reports whether there are more. It visits the first blocks of the holds in
 // order, so a step comes after all that it may depend on.
 func (x *Executor) resume(ctx context.Context) (hasMore bool, err error) {
-	if x.resumeFrom == 0 {
+	if x.resumeFrom == 0 { // not earlier, or a stream of arrivals would keep the later holds from their turn
+		if x.hasRevisited {
+			x.resumeFrom, x.hasRevisited = 1, false
+		}
 		if err := x.lookForPayloads(ctx); err != nil {
 			return false, err
 		}
@@ -47,7 +50,7 @@ func (x *Executor) resume(ctx context.Context) (hasMore bool, err error) {
 			x.resumeFrom = next + 1
 		}
 	}
-	return x.resumeFrom != 0, nil
+	return x.resumeFrom != 0 || x.hasRevisited, nil
 }
 
 // lookForPayloads starts resuming if a payload that holds a group has arrived, and has the other parties asked for the rest.

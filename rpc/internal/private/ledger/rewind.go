@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -16,6 +15,9 @@ import (
 // must not hold back blocks without private transactions.
 const arrivalsWait = 200 * time.Millisecond
 
+// rewindSlice is the time for which old blocks run again before new blocks get their turn.
+const rewindSlice = 50 * time.Millisecond
+
 // arrivals is the transaction manager's list of new payloads.
 type arrivals struct {
 	cursor   uint64
@@ -23,24 +25,65 @@ type arrivals struct {
 	err      error
 }
 
-// rewind returns to the blocks that have to run again, mostly because their payloads have arrived late.
-func (x *Executor) rewind(ctx context.Context) error {
+// rewind returns to the blocks that have to run again, mostly because their payloads have arrived late, and reports whether there
+// are more. Any member can make many blocks name a payload, and send that again and again. So new blocks get their turn in between,
+// and all arrivals of one pass share one visit to each block.
+func (x *Executor) rewind(ctx context.Context) (hasMore bool, err error) {
 	x.lock.Lock()
 	first := x.rerunFrom
 	x.rerunFrom = 0
 	x.lock.Unlock()
-	if err := x.undoFrom(first); err != nil {
-		return err
+	if err = x.undoFrom(first); err == nil && len(x.late) == 0 {
+		err = x.readArrivals(ctx)
 	}
-	for {
+	if err != nil {
+		return false, err
+	}
+	hasRun := len(x.late) > 0
+	for began := time.Now(); len(x.late) > 0 && x.late[0] <= x.Head.Number; x.late = x.late[1:] {
+		if time.Since(began) > rewindSlice {
+			return true, nil
+		}
+		x.hasRevisited = true
+		if err := x.revisit(ctx, x.late[0]); err != nil {
+			return false, fmt.Errorf("block %d: %w", x.late[0], err)
+		}
+	}
+	x.late = nil // the rest have been undone
+	if *x.arrived == x.savedCursor {
+		return false, nil
+	}
+	// The cursor is saved after the blocks have run: a process that is killed between the two does both again.
+	if err = statedb.Save(x.Store.Db, statedb.Key(statedb.ArrivalKey), *x.arrived, &pebble.WriteOptions{Sync: hasRun}); err == nil {
+		x.savedCursor = *x.arrived
+	}
+	return false, err
+}
+
+// readArrivals lists the blocks that lacked the payloads which have arrived, and marks them as relevant.
+func (x *Executor) readArrivals(ctx context.Context) error {
+	defer func() {
+		slices.Sort(x.late)
+		x.late = slices.Compact(x.late)
+	}()
+	isRead := map[string]bool{}
+	for began := time.Now(); time.Since(began) < arrivalsWait; {
 		next, ok := x.nextArrivals(ctx)
 		if !ok || next.err != nil || next.cursor == *x.arrived {
 			return next.err
 		}
-		if err := x.applyArrivals(ctx, next); err != nil {
-			return err
+		for _, payload := range next.payloads {
+			if name := statedb.ArrivalName(payload); !isRead[string(name)] {
+				blocks, err := x.Store.Arrived(name)
+				if err != nil {
+					return err
+				}
+				x.late, isRead[string(name)] = append(x.late, blocks...), true
+			}
 		}
+		x.arrived = &next.cursor
 	}
+	return nil
 }
 
 // nextArrivals reports false if the transaction manager has not answered yet. The request then stays open for the next call.
@@ -65,32 +108,6 @@ func (x *Executor) nextArrivals(ctx context.Context) (next arrivals, ok bool) {
 	default:
 		return next, false
 	}
-}
-
-func (x *Executor) applyArrivals(ctx context.Context, next arrivals) error {
-	batch := x.Store.Db.NewBatch()
-	defer batch.Close()
-	var late []uint64
-	for _, payload := range next.payloads {
-		blocks, err := x.Store.Arrived(batch, payload)
-		if err != nil {
-			return err
-		}
-		late = append(late, blocks...)
-	}
-	slices.Sort(late)
-	// Run the blocks before the cursor moves: a process that is killed between the two does both again.
-	for _, block := range slices.Compact(late) {
-		x.resumeFrom = 1
-		if err := x.revisit(ctx, block); err != nil {
-			return fmt.Errorf("block %d: %w", block, err)
-		}
-	}
-	err := errors.Join(statedb.Save(batch, statedb.Key(statedb.ArrivalKey), next.cursor, nil), batch.Commit(&pebble.WriteOptions{Sync: late != nil}))
-	if err == nil {
-		x.arrived = &next.cursor
-	}
-	return err
 }
 
 // undoFrom undoes a block and all after it. It does nothing for 0.

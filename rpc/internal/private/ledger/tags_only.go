@@ -28,7 +28,7 @@ func (x *Executor) endUntaggedForNewKey() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	isUnused, storeErr := x.Store.HasNoMarkers() // an earlier release leaves the file
+	isUnused, storeErr := x.isUnused() // an earlier release leaves the file
 	isNew := isUnused && slices.Equal(x.Manager.LastIdentity().Keys, []string{string(key)})
 	if err = errors.Join(err, storeErr); err == nil && isNew && x.ExcludesEarlier() {
 		err = x.takeOnlyTags()
@@ -39,13 +39,32 @@ func (x *Executor) endUntaggedForNewKey() error {
 	return os.Remove(x.NewKeyFile)
 }
 
+// declaredVersion returns the version that the other members are told. They must not see a lower one while a new key is checked.
+func (x *Executor) declaredVersion() int {
+	if !x.Journal.IsTagsOnly.Load() {
+		if _, err := os.Stat(x.NewKeyFile); err != nil || !x.ExcludesEarlier() {
+			return wire.LatestVersion
+		}
+	}
+	return wire.VersionTagsOnly
+}
+
+// NeedsTags reports whether this node or one of some parties would ignore a payload without a tag.
+func (l *Ledger) NeedsTags(identity *tm.Identity, parties []string) bool {
+	return l.Journal.IsTagsOnly.Load() || slices.ContainsFunc(identity.Members, func(m tm.Member) bool {
+		return m.IsMember && m.Version >= wire.VersionTagsOnly && slices.Contains(parties, m.Key)
+	})
+}
+
+// isUnused reports whether the node has seen no private transaction yet, not even before a repair.
+func (x *Executor) isUnused() (bool, error) {
+	hasMarkers, err := x.Store.HasAny(statedb.MissingKey, statedb.BlockKey)
+	return !hasMarkers && !x.Journal.HadUntagged.Load(), err
+}
+
 // noteUntaggedNeeded notes the time if payloads without tags are still needed. It returns the time from which they can end.
 func (x *Executor) noteUntaggedNeeded() (time.Time, error) {
-	isUnused, err := x.Store.HasNoMarkers()
-	if err == nil && !x.Journal.HadUntagged.Load() && len(x.NotFinal()) > 0 {
-		err = x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.HadUntaggedKey), true, pebble.Sync))
-		x.Journal.HadUntagged.Store(err == nil)
-	}
+	isUnused, err := x.isUnused()
 	if err != nil || x.needsUntagged(isUnused) {
 		x.UntaggedNeeded = time.Now()
 		return x.UntaggedNeeded.Add(time.Hour), err
@@ -53,6 +72,19 @@ func (x *Executor) noteUntaggedNeeded() (time.Time, error) {
 		return x.UntaggedNeeded, nil
 	}
 	return x.UntaggedNeeded.Add(UntaggedQuiet), nil // the last ones may still be on their way
+}
+
+// noteHadUntagged lets the journal remember that a payload without a tag has run, as a repair loses the private state.
+func (x *Executor) noteHadUntagged() error {
+	if x.Journal.HadUntagged.Load() || x.Journal.IsTagsOnly.Load() {
+		return nil
+	}
+	if hasRun, err := x.Store.HasAny(statedb.UntaggedKey); err != nil || !hasRun {
+		return err
+	}
+	err := x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.HadUntaggedKey), true, pebble.Sync))
+	x.Journal.HadUntagged.Store(err == nil)
+	return err
 }
 
 // EndUntagged ends the payloads without tags before the latest block runs, if nothing has needed them since before that block's

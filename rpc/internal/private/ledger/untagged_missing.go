@@ -121,15 +121,10 @@ func (a *Agreement) mayHaveUntagged() (members []string) {
 		}
 		isPossible = isPossible || member.IsMember && member.Version < wire.Version4
 	}
-	if members == nil || isPossible {
-		return members
+	if !isPossible {
+		return nil
 	}
-	for group, size := range a.Sizes {
-		if size > 0 && !a.Registry.Standing(group).IsFinal() {
-			return members
-		}
-	}
-	return nil
+	return members
 }
 
 // hasAllPayloads reports whether the node takes itself for complete with some parties. nil stands for all members.

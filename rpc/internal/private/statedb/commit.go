@@ -212,12 +212,15 @@ func missing(payload []byte, block uint64) []byte {
 	return Key(MissingKey, common.RightPadBytes(payload, 32)[:32], wire.Number(block))
 }
 
+// ArrivalName returns the part of a payload's hash that each kind of marker has.
+func ArrivalName(payload []byte) []byte { return payload[:wire.TaggedBytes-wire.AnnouncedBytes] }
+
 // Arrived marks the blocks that lacked a payload as relevant, and returns them.
-func (s *Store) Arrived(batch *pebble.Batch, payload []byte) (blocks []uint64, err error) {
-	err = Each(s.Db, Key(MissingKey, payload[:wire.TaggedBytes-wire.AnnouncedBytes]), nil, func(at, _ []byte) (bool, error) {
+func (s *Store) Arrived(name []byte) (blocks []uint64, err error) {
+	err = Each(s.Db, Key(MissingKey, name), nil, func(at, _ []byte) (bool, error) {
 		block := at[len(at)-8:]
 		blocks = append(blocks, binary.BigEndian.Uint64(block))
-		return true, batch.Set(Key(RelevantKey, block), nil, nil)
+		return true, s.Db.Set(Key(RelevantKey, block), nil, pebble.NoSync)
 	})
 	return blocks, err
 }

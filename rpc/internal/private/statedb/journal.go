@@ -25,7 +25,7 @@ const journalFormat = 1
 type Journal struct {
 	*Store
 	IsTagsOnly  atomic.Bool // see ledger/tags_only.go
-	HadUntagged atomic.Bool // the node has had a group that was not final
+	HadUntagged atomic.Bool // such a payload has run on this node
 }
 
 // First byte of the keys in the journal, which also has FormatKey and PromiseKey.
@@ -162,16 +162,4 @@ func (j *Journal) TakesUntagged(marker common.Hash) (bool, error) {
 	}
 	found, err := Read(j.Db, Key(HasRunKey, marker[:]))
 	return found != nil, j.Blame(err)
-}
-
-// HasNoMarkers reports whether the chain has had no private transaction yet, as in a new network.
-func (s *Store) HasNoMarkers() (hasNone bool, err error) {
-	hasNone = true
-	for _, kind := range []byte{MissingKey, BlockKey} {
-		err = errors.Join(err, Each(s.Db, Key(kind), nil, func(_, _ []byte) (bool, error) {
-			hasNone = false
-			return false, nil
-		}))
-	}
-	return hasNone, err
 }

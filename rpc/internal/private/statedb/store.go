@@ -315,3 +315,14 @@ func (s *Store) SaveDecision(d *wire.Decided) error {
 	}
 	return errors.Join(Save(batch, Key(FormatKey), format, nil), Save(batch, Key(DecisionKey, d.At.Bytes()), d, nil), batch.Commit(pebble.Sync))
 }
+
+// HasAny reports whether the store has a key of one of these kinds.
+func (s *Store) HasAny(kinds ...byte) (hasAny bool, err error) {
+	for _, kind := range kinds {
+		err = errors.Join(err, Each(s.Db, Key(kind), nil, func(_, _ []byte) (bool, error) {
+			hasAny = true
+			return false, nil
+		}))
+	}
+	return hasAny, err
+}

@@ -19,6 +19,8 @@ const (
 	Version4      = 4 // has a tag in its marker, and reads only final groups
 	Version5      = 5 // sends payloads of version 4; its decisions name their block, and it knows the wide vote
 	LatestVersion = Version5
+	// VersionTagsOnly is no format. A node declares it once it ignores payloads without tags, so that nobody sends it one.
+	VersionTagsOnly = 6
 )
 
 // payloadV1 is the JSON that a marker's hash stands for.

@@ -239,19 +239,20 @@ async def test_node_keeps_its_choice_and_restarts_for_the_switch(nodes, tmp_path
         await serving
 
 
-@pytest.mark.parametrize("has_answers", [False, True])
-async def test_key_stays_unused_only_if_peers_have_told_the_version(has_answers, nodes, tmp_path):
+@pytest.mark.parametrize(("told", "stays"), [([], False), ([V1], True), ([V1, V0], False), ([V1, V1, V0], True)])
+async def test_key_stays_unused_only_if_most_answers_exclude_earlier_releases(told, stays, nodes, tmp_path):
     directory = tmp_path / "node1"
     (directory / VERSIONS_FILE).unlink()
     (directory / UNUSED_TM_KEY).parent.mkdir(exist_ok=True)
     (directory / UNUSED_TM_KEY).touch()
-    if not has_answers:
-        nodes.forged |= {"node2", "node3"}
-        nodes.chain.stopped.add("node4")
+    peers = ["node2", "node3", "node4"]
+    for name, version in zip(peers, told, strict=False):
+        nodes.install(name, replace(READY, agreed=version))
+    nodes.chain.stopped.update(peers[len(told) :])
     context = Mock(directory=directory, record=lambda: nodes.chain.records["node1"])
     async with background_tasks(choice.serve(context, (V0, V1))):
         await until(lambda: context.ready.called)
-    assert (directory / UNUSED_TM_KEY).exists() == has_answers
+    assert (directory / UNUSED_TM_KEY).exists() == stays
 
 
 @pytest.mark.parametrize("has_blocks", [False, True])

@@ -117,7 +117,7 @@ def test_enabling_private_transactions_only_adds_keys(tmp_path: Path) -> None:
     (directory.node("node2") / "tm/tm.key").touch()  # left by a killed run
     network = make(directory, addressing=bft_addresses(directory.read_spec()))
     new = {path.split("/", 2)[2] for path in contents(directory).keys() - before.keys()}
-    assert new == {"tm/tm.key", "tm/tm.pub", "tm/tm.conf", "tm/members.json"}
+    assert new == {"tm/tm.key", "tm/tm.pub", "tm/tm.conf", "tm/members.json", "tm/unused"}
     changed = {path for path, content in before.items() if contents(directory)[path] != content}
     assert changed == {"quorumkit.yaml", "nodes/node1/node.json", "nodes/node2/node.json"}
     for node in network.nodes:

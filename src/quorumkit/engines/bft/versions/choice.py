@@ -44,14 +44,14 @@ async def serve(context: TaskContext, installed: Sequence[str]) -> None:
     directory, record = context.directory, context.record()
     stored = read_versions(directory)
     own = replace(stored or Versions(), quorumkit=__version__, geth=record.engine.version, installed=tuple(installed))
-    is_guess = False
+    may_be_first = False
     if stored is None:
         answers = (await ask_versions(record)).by_node.values()
         own = replace(own, agreed=first_agreed(own, answers, peers=len(record.peers), has_blocks=has_blocks(directory)))
-        is_guess = not answers
+        may_be_first = 2 * sum(each.agreed != FIRST_COMETBFT for each in answers) <= len(answers)
     own = replace(own, cometbft=own.to_run)
     try:
-        if is_guess:  # members may run earlier releases after all, which send payloads without tags
+        if may_be_first:  # members may run earlier releases, which send payloads without tags
             (directory / UNUSED_TM_KEY).unlink(missing_ok=True)
         if own.agreed == FIRST_COMETBFT and FIRST_COMETBFT not in installed:
             # The file tells `up` what to build. A node with blocks needs none for that, and asks its peers again.
