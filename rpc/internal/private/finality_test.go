@@ -10,7 +10,6 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/crypto"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/ledger"
@@ -513,62 +512,6 @@ func TestTagsAndDecisionsAreStable(t *testing.T) {
 	)
 	if got != common.HexToHash("0x46f2e1f0a42723a1d382594ca338c7aced11159dc50c483b918efce2476116b2") {
 		t.Error(got)
-	}
-}
-
-// D has not upgraded, and is no party of the final group of A and B. It forges A's approval of an extension, which A's manager
-// takes as A's own because version 1 has no signatures, and so plants a contract where the group's factory has created one.
-func TestForgedUntaggedApprovalCannotStopAFinalGroup(t *testing.T) {
-	t.Parallel()
-	c := newConsortium(newNetwork(t, abd...), 0)
-	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
-	_, factory := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.PUSH0, vm.CREATE, vm.PUSH0, vm.SSTORE), "B")
-	c.commit(a, b, d)
-	for _, party := range ab {
-		c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, a, b)
-	}
-	c.untilFinal(a, b)
-	c.edit("D", func(m *fakeManager) { m.isCutOff = true })
-
-	child, account := crypto.CreateAddress(factory, 1), c.account(1)
-	request := wire.ExtensionRequest(child, "A", account)
-	var extension common.Address
-	c.withholding("D", ab, func() {
-		_, extension = c.force(d, 1, wire.Transaction{Version: wire.Version1, Data: request, Parties: ad})
-	})
-	vote, _ := (&wire.Transaction{
-		Version: wire.Version1, From: account, Nonce: c.nonces[account], To: &extension, Data: statedb.ExtensionVote(true), Gas: 1e6, Parties: ad,
-	}).Encode()
-	voteHash := sha512.Sum512(vote)
-	c.public(1, &wire.MarkerAddress, voteHash[:])
-	planted := c.commit(a, b, d)
-
-	settled, _ := c.private(a, 0, &factory, []byte{1}, "B")
-	block := c.commit(a, b, d)
-	c.wantReceipt(settled, "", a, b)
-	if _, isFinal := a.GroupFacts(ab); !isFinal || c.receipt(a, settled).Group != wire.PartiesHash(ab) || t.Failed() {
-		t.Fatal("the scene is wrong")
-	}
-
-	h := statedb.Handover{Proposal: wire.DecodeProposal(request, ad), Address: extension}
-	part, invented := statedb.StatePart{Contract: child, Nonce: 1, Code: []byte{0}}, statedb.NewState(nil, 0)
-	invented.AddPart(&part, wire.PartiesHash(ad))
-	stated := statedb.Statement{Block: planted, Digest: (&statedb.Takeover{Handover: h}).DigestOf(invented), Parts: 1}
-	for number, content := range []any{stated, &part} {
-		text, _ := rlp.EncodeToBytes(content)
-		if err := d.Manager.SendLabelled(t.Context(), text, "D", []string{"A"}, h.Label(uint64(number))); err != nil {
-			t.Fatal(err)
-		}
-	}
-	c.deliver("D", "A")
-	c.edit("A", func(m *fakeManager) { m.take(voteHash[:], &tm.Payload{Payload: vote, Sender: "A"}) })
-	c.untilRead("A")
-	c.commit(a, b)
-	if now, err := a.Receipt(settled, block); err != nil || now.Status != 1 {
-		t.Errorf("A has served status 1, and now has %d (%s), %v", now.Status, now.Reason, err)
-	}
-	if _, err := a.servedReceipt(settled); err != nil {
-		t.Errorf("an outsider has stopped the group: %v", err)
 	}
 }
 

@@ -1,6 +1,11 @@
 package private
 
 import (
+	"slices"
+
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+
 	"encoding/json"
 
 	"github.com/ethereum/go-ethereum/core/vm/program"
@@ -343,4 +348,150 @@ func TestOutsiderCannotSplitAGroupWithANodeThatTakesOnlyTags(t *testing.T) {
 	n.wantOneStatus("the failure, A, C", "0x0", n.statusAt(n.portOf(a), failed), n.statusAt(n.portOf(c), failed))
 	_, err := a.deliverNow(t.Context(), &wire.Transaction{Data: box}, "", []string{"C", "D"})
 	n.wantError(err, "upgrade D")
+}
+
+// D gives only A a contract of A, C and D, and then upgrades. C is about to end the payloads without tags, and A is not.
+func TestNodeDeclaresTheEndOfPayloadsWithoutTagsBeforeItComes(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "A", "C", "D")
+	a, c, d := n.running("A"), n.running("C"), n.node("D", t.TempDir())
+	stopD := n.start(d)
+	n.edit("D", func(m *fakeManager) { m.isCutOff = true })
+	n.withholding("D", []string{"C"}, func() { n.force(d, 1, wire.Transaction{Data: box, Parties: []string{"A", "C", "D"}}) })
+	n.commit(a, c, d)
+	stopD()
+	n.upgrade(a, c)
+	n.until("C declares the end", func() bool {
+		identity, _ := a.Manager.Refresh(t.Context(), nil)
+		return identity.Member("C").Version == wire.VersionTagsOnly
+	})
+	if c.Status().TagsOnly {
+		t.Fatal("the scene is wrong: no block has ended them")
+	}
+	failed, _ := n.private(a, 0, nil, []byte{byte(vm.ADDRESS), byte(vm.EXTCODESIZE), byte(vm.INVALID)}, "C")
+	n.commit(a, c)
+	n.wantOneStatus("the failure, A, C", "0x0", n.statusAt(n.portOf(a), failed), n.statusAt(n.portOf(c), failed))
+}
+
+// Nobody cheats. A fills a creation for C before the upgrade, and its application sends it afterwards. A still takes payloads
+// without tags, as it has a group with a member that has left.
+func TestRepairMendsAGroupThatAnOldFilledTransactionHasSplit(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, abc...)
+	a, c := n.running("A"), n.node("C", t.TempDir())
+	stop := n.start(c)
+	n.private(a, 0, nil, box, "B")
+	n.commit(a, c)
+	n.edit("B", hasLeft, a, c)
+	data, err := a.deliverNow(t.Context(), &wire.Transaction{From: n.account(1), Data: box, Gas: 5_000_000}, "", []string{"C"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.upgrade(a, c).awaitTagsOnly(c)
+	marker := n.public(1, &wire.MarkerAddress, data).Hash()
+	n.commit(a, c)
+	n.until("A reports the difference", func() bool {
+		n.commit(a, c)
+		return slices.ContainsFunc(a.Status().NotFinal, func(g changes.NotFinal) bool { return strings.Contains(g.Text, "differ") })
+	})
+	stop()
+	c = n.running("C")
+	n.untilFinal(c)
+	n.wantReceipt(marker, "", a, c)
+}
+
+// C has a new key. D gives A a contract of A, C and D without a tag, and proposes to leave it. Nobody approves that.
+func TestOutsidersProposalIsNoPastOfAGroup(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "A", "C", "D")
+	a, d := n.running("A"), n.running("D")
+	n.private(a, 0, nil, box, "D")
+	n.commit(a, d)
+	n.upgrade().edit("D", func(m *fakeManager) { m.version = wire.Version3 }, a, d)
+	c := n.withNewKey("C", "C", true)
+	acd := []string{"A", "C", "D"}
+	_, planted := n.force(d, 1, wire.Transaction{Data: box, Parties: acd})
+	n.commit(a, c, d)
+	p := &wire.Proposal{Contracts: []common.Address{planted}, Before: acd, Leave: []wire.Departure{{Party: "D"}}}
+	proposal, _ := n.force(d, 1, wire.Transaction{Data: p.Encode(), Parties: acd})
+	n.commit(a, c, d)
+	n.wantReceipt(proposal, "", a)
+	created, _ := n.private(c, 0, nil, box, "A")
+	n.commit(a, c)
+	n.wantReceipt(created, "", a, c)
+}
+
+// A is restored from before the checkpoint that it has with D, and D sends neither its last payload nor that state again.
+func TestMissingCheckpointHidesNoReceiptOfAnotherGroup(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...), 0)
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	c.private(a, 0, nil, box, "D")
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(a, b, d)
+	for _, party := range ab {
+		c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, a, b)
+	}
+	c.untilFinal(b)
+	settled := c.set(a, 0, contract, 0, 80, "B")
+	c.commit(a, b, d)
+	if c.receipt(a, settled).Group != wire.PartiesHash(ab) {
+		t.Fatal("the scene is wrong")
+	}
+	c.backUp("A")
+	c.private(d, 1, nil, box, "A")
+	c.commit(c.all()...)
+	c.upgrade(c.all()...).untilFinal(c.all()...)
+
+	c.edit("D", func(m *fakeManager) { m.withheld = ab })
+	a = c.restore("A")
+	c.commit(a, b)
+	c.until("only the group with D is paused", func() bool {
+		return len(a.CurrentHolds()) == 1 && a.CurrentHolds()[wire.PartiesHash(ad)].At != 0
+	})
+	c.wantValue(contract, 0, 80, a)
+	if _, err := a.servedReceipt(settled); err != nil {
+		t.Errorf("a receipt of A and B is refused: %v", err)
+	}
+}
+
+// D shares no group with A, which takes only tagged payloads. It has put one name into many blocks, and offers that payload
+// when A restarts.
+func TestStrangersOldBlocksDoNotKeepARestartedNodeSyncing(t *testing.T) {
+	t.Parallel()
+	const blocks = 600
+	n := newNetwork(t, abd...).upgrade()
+	n.comparisonWait = time.Millisecond
+	store := t.TempDir()
+	open := func() (*Node, func()) {
+		x := n.node("A", store)
+		x.ExcludesEarlier = func() bool { return true }
+		return x, n.start(x)
+	}
+	a, stop := open()
+	b := n.inNewNetwork("B")
+	n.awaitTagsOnly(a, b)
+	_, contract := n.private(a, 0, nil, box, "B")
+	name := tm.NameOf("D", common.Hash{1})
+	for range blocks {
+		n.public(1, &wire.MarkerAddress, name[:tm.HashBytes])
+		n.commit()
+	}
+	head := n.commit(a, b)
+	restart := func(meanwhile func(*fakeManager)) (asked int) {
+		stop()
+		n.edit("A", func(m *fakeManager) { meanwhile(m); m.asked = 0 })
+		began := time.Now()
+		a, stop = open()
+		if err := a.enter(head, ledger.Scope{Addresses: []common.Address{contract}}); err != nil {
+			t.Fatal(err)
+		}
+		n.edit("A", func(m *fakeManager) { asked = m.asked })
+		t.Logf("the first answer came after %v and %d old markers", time.Since(began), asked)
+		return asked
+	}
+	restart(func(*fakeManager) {})
+	if restart(func(m *fakeManager) { m.take(name, &tm.Payload{Payload: []byte{1}, Sender: "D"}) }) >= blocks {
+		t.Error("A has refused the group of A and B until all blocks of the stranger had run again")
+	}
 }

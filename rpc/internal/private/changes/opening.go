@@ -31,7 +31,7 @@ func (k *Keeper) KeyFor(ctx context.Context, t *wire.Transaction) (*wire.TagKey,
 
 // canBeginFinal reports whether a transaction should wait until its group is final. A group that is in use becomes so meanwhile.
 func (k *Keeper) canBeginFinal(ctx context.Context, t *wire.Transaction) (bool, error) {
-	if group := wire.PartiesHash(t.Parties); !k.needsTags(t.Parties) && (k.Size(group) > 0 || k.hasSentUntagged(group)) {
+	if !k.needsTags(t.Parties) && k.isInUse(wire.PartiesHash(t.Parties)) {
 		return false, nil
 	}
 	if version, err := k.manager.CommonVersion(ctx, t.Parties, wire.Version4); version < wire.Version4 || err != nil || k.needsTags(t.Parties) {
@@ -71,8 +71,6 @@ func (k *Keeper) quietIn(group common.Hash) time.Duration {
 	return time.Until(k.sentUntagged[group].Add(ledger.UntaggedQuiet))
 }
 
-func (k *Keeper) hasSentUntagged(group common.Hash) bool { return k.quietIn(group) > 0 }
-
 // makeFinal opens a group, and adds the checkpoint if it has a past. See Publisher for spared.
 func (k *Keeper) makeFinal(ctx context.Context, parties []string, spared common.Address) error {
 	group := wire.PartiesHash(parties)
@@ -105,9 +103,10 @@ func (k *Keeper) Open(ctx context.Context, parties []string, spared common.Addre
 		return k.AwaitChain(ctx, isOpen)
 	}
 	opening := wire.Decision{Kind: wire.OpenNew, Block: max(head, g.Key.Closed), Number: uint64(g.Secrets)}
-	if hasPast, err := k.hasPast(parties); err != nil {
+	// Earlier releases take even a proposal that nobody has approved for a past.
+	if first, err := k.FirstUntaggedUse(parties, 0); err != nil {
 		return err
-	} else if hasPast || g.WasOpened() {
+	} else if first != 0 || k.isInUse(group) || g.WasOpened() {
 		opening.Kind = wire.OpenAgain
 	}
 	m := k.chain.NewMotion(opening, parties, nil)
@@ -125,12 +124,8 @@ func (k *Keeper) Open(ctx context.Context, parties []string, spared common.Addre
 	return err
 }
 
-// hasPast reports whether payloads without tags have concerned a group, or are on their way.
-func (k *Keeper) hasPast(parties []string) (bool, error) {
-	first, err := k.FirstUntaggedUse(parties, 0)
-	group := wire.PartiesHash(parties)
-	return first != 0 || k.Size(group) > 0 || k.hasSentUntagged(group), err
-}
+// isInUse reports whether a group has contracts, or whether this node's payloads without tags are on their way to it.
+func (k *Keeper) isInUse(group common.Hash) bool { return k.Size(group) > 0 || k.quietIn(group) > 0 }
 
 func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 	identity, g := k.manager.LastIdentity(), k.Registry.Standing(wire.PartiesHash(m.Parties))
@@ -160,9 +155,10 @@ func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 	if err := k.agreement.AwaitCompared(ctx, m.Parties); err != nil {
 		return err
 	}
-	if hasPast, err := k.hasPast(m.Parties); err != nil {
+	group := wire.PartiesHash(m.Parties)
+	if hasPast, err := k.HasUntaggedEffect(m.Parties, 0); err != nil {
 		return err
-	} else if hasPast && m.Decision.Kind == wire.OpenNew && !k.Registry.Standing(wire.PartiesHash(m.Parties)).WasOpened() {
+	} else if (hasPast || k.isInUse(group)) && m.Decision.Kind == wire.OpenNew && !k.Registry.Standing(group).WasOpened() {
 		return errors.New("the group has earlier transactions, which the sender's node lacks")
 	}
 	return k.checkNoUntaggedChange(m.Parties)
@@ -218,9 +214,9 @@ func (k *Keeper) checkCheckpoint(ctx context.Context, m *wire.Motion, isTrial bo
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if later, err := k.FirstUntaggedUse(m.Parties, block); err != nil {
+	if hasLater, err := k.HasUntaggedEffect(m.Parties, block); err != nil {
 		return err
-	} else if later != 0 {
+	} else if hasLater {
 		return errors.New("the group still gets transactions without tags")
 	}
 	if own, err := k.SnapshotOfGroup(m.Parties, block); err != nil {

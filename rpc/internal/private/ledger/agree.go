@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -46,7 +47,8 @@ type Agreement struct {
 	onCurrent func()                                // called repeatedly while this node has the payloads of all that answer
 	onMembers func()                                // called when members have joined or left
 
-	MarkerAccounts string // see Settings
+	MarkerAccounts string      // see Settings
+	hasLateBlocks  atomic.Bool // see rewind
 
 	mu           sync.RWMutex // guards the fields below; taken before the ledger's lock
 	claims       map[common.Address]map[string]*claim

@@ -24,16 +24,17 @@ const syncedWithin = 20
 // Executor follows the chain, and runs its private transactions. It is safe for concurrent use.
 type Executor struct {
 	*Ledger
-	Chain           *evm.Chain
-	geth            *rpc.Client
-	Manager         *tm.Client
-	Agreement       *Agreement    // must be called without the ledger's lock
-	OnDecision      func()        // called after a block that may make a decision or a handover due
-	wake            chan struct{} // of Follow
-	isCurrent       atomic.Bool   // the node has had the payloads of all members that answer, since Follow last looked
-	always          []string      // see Settings
-	ExcludesEarlier func() bool   // see Settings
-	NewKeyFile      string        // see Settings
+	Chain            *evm.Chain
+	geth             *rpc.Client
+	Manager          *tm.Client
+	Agreement        *Agreement    // must be called without the ledger's lock
+	OnDecision       func()        // called after a block that may make a decision or a handover due
+	wake             chan struct{} // of Follow
+	isCurrent        atomic.Bool   // the node has had the payloads of all members that answer, since Follow last looked
+	isEndingUntagged atomic.Bool   // nothing needs payloads without tags, and the node waits for the last ones
+	always           []string      // see Settings
+	ExcludesEarlier  func() bool   // see Settings
+	NewKeyFile       string        // see Settings
 
 	// Only Follow uses these fields.
 	arrived        *uint64       // cursor of the arrivals

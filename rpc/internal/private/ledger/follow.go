@@ -139,6 +139,9 @@ func (x *Executor) Connect(ctx context.Context) error {
 			err = statedb.Save(x.Store.Db, statedb.Key(statedb.ArrivalKey), now, pebble.Sync)
 		}
 	}
+	if err == nil {
+		x.savedCursor = *x.arrived
+	}
 	return err
 }
 

@@ -196,8 +196,9 @@ func (a *Agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 	if tx != nil {
 		receipt = found.receipts[*tx]
 	}
+	wasFinal := receipt != nil && a.Registry.Standing(receipt.Group).IsFinalAfter(block)
 	for _, h := range a.holds {
-		if h.HoldsPast && block <= h.At.Block() {
+		if h.HoldsPast && block <= h.At.Block() && !wasFinal {
 			return a.ErrHeld(h)
 		}
 	}

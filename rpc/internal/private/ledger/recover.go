@@ -72,10 +72,11 @@ func (a *Agreement) followComparisons(ctx context.Context) {
 		if identity, err := a.manager.Refresh(ctx, nil); err != nil {
 			began = time.Now() // the comparisons begin with the transaction manager
 		} else {
+			current := a.currentMembers(ctx, identity, milestones)
 			if time.Since(began) > a.ComparisonWait && a.Journal.IsTagsOnly.Load() {
-				identity = withoutWaiting(identity)
+				identity = a.withoutWaiting(identity, current)
 			}
-			if a.updateRecovery(identity, a.currentMembers(ctx, identity, milestones)) {
+			if a.updateRecovery(identity, current) {
 				pause = recoveryPoll
 			} else {
 				a.onCurrent()
@@ -94,13 +95,15 @@ func (a *Agreement) followComparisons(ctx context.Context) {
 	}
 }
 
-// withoutWaiting returns a copy in which the comparisons that go on have failed.
-func withoutWaiting(identity *tm.Identity) *tm.Identity {
+// withoutWaiting returns a copy in which the comparisons that go on have failed, and those that wait for old blocks to run again.
+func (a *Agreement) withoutWaiting(identity *tm.Identity, current map[string]bool) *tm.Identity {
 	late := *identity
 	late.Members = slices.Clone(late.Members)
 	for i, member := range late.Members {
 		if member.Comparison == tm.Comparing {
 			late.Members[i].Comparison, late.Members[i].Problem = tm.ComparisonFailed, "it is still sending its payloads"
+		} else if a.hasLateBlocks.Load() && member.Comparison != tm.ComparisonFailed && !current[member.Key] {
+			late.Members[i].Comparison, late.Members[i].Problem = tm.ComparisonFailed, "this node still runs old blocks for late payloads"
 		}
 	}
 	return &late

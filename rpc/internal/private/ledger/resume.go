@@ -63,7 +63,7 @@ func (x *Executor) lookForPayloads(ctx context.Context) error {
 			x.resumeFrom = 1
 		}
 	}
-	if len(names) == 0 || x.arriving != nil { // a transaction manager that hangs must not hold back public blocks
+	if len(names) == 0 || x.arriving != nil && len(x.arriving) == 0 { // a transaction manager that hangs must not hold back public blocks
 		return nil
 	}
 	payloads, err := x.Manager.Payloads(ctx, names)

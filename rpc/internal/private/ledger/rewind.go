@@ -39,6 +39,7 @@ func (x *Executor) rewind(ctx context.Context) (hasMore bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	defer func() { x.Agreement.hasLateBlocks.Store(len(x.late) > 0) }()
 	hasRun := len(x.late) > 0
 	for began := time.Now(); len(x.late) > 0 && x.late[0] <= x.Head.Number; x.late = x.late[1:] {
 		if time.Since(began) > rewindSlice {

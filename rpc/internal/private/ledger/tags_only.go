@@ -39,9 +39,10 @@ func (x *Executor) endUntaggedForNewKey() error {
 	return os.Remove(x.NewKeyFile)
 }
 
-// declaredVersion returns the version that the other members are told. They must not see a lower one while a new key is checked.
+// declaredVersion returns the version that the other members are told. They learn of the end before it comes, so that their last
+// payloads without tags still count. And they must not see a lower version while a new key is checked.
 func (x *Executor) declaredVersion() int {
-	if !x.Journal.IsTagsOnly.Load() {
+	if !x.Journal.IsTagsOnly.Load() && !x.isEndingUntagged.Load() {
 		if _, err := os.Stat(x.NewKeyFile); err != nil || !x.ExcludesEarlier() {
 			return wire.LatestVersion
 		}
@@ -65,7 +66,8 @@ func (x *Executor) isUnused() (bool, error) {
 // noteUntaggedNeeded notes the time if payloads without tags are still needed. It returns the time from which they can end.
 func (x *Executor) noteUntaggedNeeded() (time.Time, error) {
 	isUnused, err := x.isUnused()
-	if err != nil || x.needsUntagged(isUnused) {
+	isNeeded := err != nil || x.needsUntagged(isUnused)
+	if x.isEndingUntagged.Store(!isNeeded && !isUnused); isNeeded {
 		x.UntaggedNeeded = time.Now()
 		return x.UntaggedNeeded.Add(time.Hour), err
 	} else if isUnused {

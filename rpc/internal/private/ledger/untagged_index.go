@@ -34,8 +34,19 @@ func untaggedMarkers(from pebble.Reader, group common.Hash, after, until uint64,
 }
 
 // FirstUntaggedUse returns the first block after a given one in which a payload without a tag has run for some parties, or has
-// changed their contracts. It returns 0 if there is none.
-func (l *Ledger) FirstUntaggedUse(parties []string, after uint64) (first uint64, err error) {
+// proposed to change their contracts, or voted on that. It returns 0 if there is none.
+func (l *Ledger) FirstUntaggedUse(parties []string, after uint64) (uint64, error) {
+	return l.firstUntaggedUse(parties, after, false)
+}
+
+// HasUntaggedEffect is like FirstUntaggedUse, but leaves out the changes that were not approved. A member outside the group can
+// propose those at any time.
+func (l *Ledger) HasUntaggedEffect(parties []string, after uint64) (bool, error) {
+	first, err := l.firstUntaggedUse(parties, after, true)
+	return first != 0, err
+}
+
+func (l *Ledger) firstUntaggedUse(parties []string, after uint64, onlyApproved bool) (first uint64, err error) {
 	markers, err := untaggedMarkers(l.Store.Db, wire.PartiesHash(parties), after, math.MaxUint64, 1)
 	if len(markers) > 0 {
 		first = markers[0].Block()
@@ -44,6 +55,10 @@ func (l *Ledger) FirstUntaggedUse(parties []string, after uint64) (first uint64,
 	defer l.lock.RUnlock()
 	for address, p := range l.Extensions {
 		if p.IsTagged || !p.Concerns(parties) {
+			continue
+		}
+		outcome, slotErr := statedb.NewState(l.Store.Db, l.Head.Number).Slot(address, statedb.OutcomeSlot)
+		if err = errors.Join(err, slotErr); onlyApproved && outcome != statedb.Approved {
 			continue
 		}
 		for until := l.Head.Number; until > after && err == nil; until-- { // each block that changed the proposal's account

@@ -46,7 +46,14 @@ func (r *Registry) IsProtected(state *State, a common.Address) (bool, error) {
 	return group != common.Hash{}, err
 }
 
-// ProtectedGroupOf returns the group of such a contract, and otherwise zero.
+// WasFinal reports whether an address has a contract whose group was final in a state. A tagged transaction must go by that: a
+// checkpoint protects from an earlier block on, and its parties could keep it back until that transaction has been served.
+func (r *Registry) WasFinal(state *State, a common.Address) (bool, error) {
+	found, err := state.Account(a)
+	return found != nil && r.Standing(found.Parties).IsFinalAfter(state.Block), err
+}
+
+// ProtectedGroupOf returns the group of a contract that IsProtected, and otherwise zero.
 func (r *Registry) ProtectedGroupOf(state *State, a common.Address) (common.Hash, error) {
 	found, err := state.Account(a)
 	if found == nil || !r.Standing(found.Parties).NeedsTagsIn(state.Block+1) {

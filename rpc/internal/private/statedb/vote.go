@@ -93,7 +93,11 @@ func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (
 	if refusal, err := r.checkVersion(t, p); refusal != nil || err != nil {
 		return refusal, err
 	}
-	isProtected, protectedErr := r.groups.IsProtected(r.State, address)
+	protects := r.groups.IsProtected
+	if p.IsTagged {
+		protects = r.groups.WasFinal
+	}
+	isProtected, protectedErr := protects(r.State, address)
 	isInvented, inventedErr := r.State.IsInvented(address, &t.Transaction)
 	if err := errors.Join(protectedErr, inventedErr); isProtected && !(isInvented && p.IsTagged) || err != nil {
 		return errors.New("the proposal's address is taken"), err
