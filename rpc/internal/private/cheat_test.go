@@ -164,14 +164,16 @@ func (c cheat) malformed(parties []string) []string {
 	})
 }
 
-// ownContract returns a contract that had the cheat as a party at first, and its present parties.
+// ownContract returns a contract that had the cheat as a party at first, and its present parties. A cheat's own vote can void
+// all creations on its node, and it then takes the last contract, which had all cheats as parties.
 func (c cheat) ownContract() (common.Address, []string) {
-	for {
+	for slices.ContainsFunc(c.contracts, c.node().IsPrivate) {
 		contract := oneOf(c.consortium, c.contracts)
 		if parties, isPrivate := c.node().Contract(contract); isPrivate {
 			return contract, parties
 		}
 	}
+	return c.contracts[len(c.groups)-1], c.groups[len(c.groups)-1]
 }
 
 // store gives a payload to all honest parties, to some, or to none, whichever parties it names. It returns the payload's hash.
