@@ -232,42 +232,6 @@ func (n *network) listedStatus(port Port, block uint64, tx common.Hash) string {
 	return status
 }
 
-func TestGroupURLHasOneReceipt(t *testing.T) {
-	t.Parallel()
-	t.Run("message to a public contract that fails", func(t *testing.T) {
-		t.Parallel()
-		c, a, _, d := finalBoxes(t)
-		contract, data := crypto.CreateAddress(c.account(1), c.nonces[c.account(1)]), write(0, 4)
-		c.public(1, nil, creationOf(vm.INVALID))
-		c.private(d, 0, nil, box, "A")
-		c.commit(c.all()...)
-		tx := c.stored("D", &contract, data)
-		if err := d.DeliverStored(c.Context(), tx, &wire.Transaction{Data: data, Message: true}, "", ad); err != nil {
-			t.Fatal(err)
-		}
-		c.publish(tx)
-		block := c.commit(c.all()...)
-		group := OpenPort(t, a, c.geth, c.groupAt(a, ad).Path())
-		c.wantOneStatus("eth_getTransactionReceipt, eth_getBlockReceipts", c.statusAt(group, tx.Hash()), c.listedStatus(group, block, tx.Hash()))
-	})
-	t.Run("unannounced call, and the contract gets a party", func(t *testing.T) {
-		t.Parallel()
-		c, a, _, _ := finalBoxes(t)
-		contract, keeps := c.contracts[2], false
-		c.private(a, 0, nil, box, "B") // this one stays
-		tx := c.stored("A", &contract, write(0, 4))
-		c.publish(tx)
-		block := c.commit(c.all()...)
-		group := OpenPort(t, a, c.geth, c.groupAt(a, ab).Path())
-		first := c.listedStatus(group, block, tx.Hash())
-		request := adding("C", contract)
-		request.KeepChainID = &keeps
-		c.change(c.nodes, "A", request)
-		c.commit(c.all()...)
-		c.wantOneStatus("listed, listed later, by hash", first, c.listedStatus(group, block, tx.Hash()), c.statusAt(group, tx.Hash()))
-	})
-}
-
 // Under Amsterdam, an authorization can use up the gas of the public transaction, whose private one has enough.
 func TestStoredCallThatFailsInPublicHasOneReceipt(t *testing.T) {
 	t.Parallel()

@@ -21,15 +21,23 @@ func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMes
 	if hasRunPublicCode(public) {
 		return nil, nil
 	}
-	receipt, err := receiptIn(own.View, common.HexToHash(gjson.GetBytes(public, "transactionHash").Str), own.Block)
-	isShown := func() bool { return receipt != nil && own.chain.Shows(receipt) }
-	if err == nil && !isShown() && api.isPrivate(common.HexToAddress(gjson.GetBytes(public, "to").Str)) {
-		receipt, err = api.unannounced(ctx, own.View, public)
+	hash, to := hashAndRecipient(public)
+	receipt, err := receiptIn(own.View, hash, own.Block)
+	if err == nil && (receipt == nil || !own.chain.Shows(receipt)) && isCall(public) {
+		_, doubt := api.gate.Enter(ctx, own.Block, ledger.Scope{Parties: own.group.Parties, Recipient: &to}, 0)
+		if err = api.ifMayBePrivate(ctx, hash, doubt); err == nil && api.isPrivate(to) {
+			receipt, err = api.unannounced(ctx, own.View, public)
+		}
 	}
-	if !isShown() {
+	if receipt == nil || !own.chain.Shows(receipt) {
 		return nil, err
 	}
 	return receipt, err
+}
+
+func hashAndRecipient(public json.RawMessage) (common.Hash, common.Address) {
+	fields := gjson.GetManyBytes(public, "transactionHash", "to")
+	return common.HexToHash(fields[0].Str), common.HexToAddress(fields[1].Str)
 }
 
 // receiptIn returns the private receipt of a transaction, if any. A party can announce anybody's public transaction, so an
@@ -59,8 +67,8 @@ func hasRunPublicCode(public json.RawMessage) bool {
 // privateResult returns the executor's receipt for one of geth's, or nil if this node is no party. The view is nil if the
 // executor has never seen the transaction.
 func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wire.Receipt, *ledger.View, error) {
-	fields := gjson.GetManyBytes(public, "transactionHash", "to")
-	hash, to, block := common.HexToHash(fields[0].Str), common.HexToAddress(fields[1].Str), blockOf(public)
+	hash, to := hashAndRecipient(public)
+	block := blockOf(public)
 	if hasRunPublicCode(public) {
 		return nil, nil, nil
 	}
@@ -83,19 +91,24 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wir
 	}
 	// A payload that is missing may have created a contract there, or brought one back.
 	_, doubt := api.gate.Enter(ctx, block, addresses(to), 0)
-	if doubt == ledger.ErrPublic {
-		doubt = nil
-	}
 	if api.isPrivate(to) {
 		receipt, err = api.unannounced(ctx, view, public)
 	}
-	if receipt != nil || err != nil || doubt == nil {
-		return receipt, nil, err
+	if receipt == nil && err == nil && doubt != ledger.ErrPublic {
+		err = api.ifMayBePrivate(ctx, hash, doubt)
+	}
+	return receipt, nil, err
+}
+
+// ifMayBePrivate returns the gate's refusal, if any, unless a transaction's data shows that it is public.
+func (api *API) ifMayBePrivate(ctx context.Context, hash common.Hash, refusal error) error {
+	if refusal == nil {
+		return nil
 	}
 	if has, err := api.hasHashAsData(ctx, hash); !has || err != nil {
-		return nil, nil, err
+		return err
 	}
-	return nil, nil, doubt
+	return refusal
 }
 
 // hasHashAsData reports whether the data of a transaction may be the hash of a payload.

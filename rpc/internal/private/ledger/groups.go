@@ -105,12 +105,15 @@ func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	state, done := r.LatestState()
 	defer done()
 	chain := statedb.GroupChain{ID: g.ChainID.Uint64()}
+	// Only payloads without tags give a chain id results from before its first era.
+	hasNoPast := r.Journal.IsTagsOnly.Load() && !r.Journal.HadUntagged.Load()
 	for group, until := wire.PartiesHash(g.Parties), state.Block; r.Registry.Standing(group).IsFinalAfter(until); {
 		origin, moved, err := statedb.VersionAt(state.From, statedb.Key(statedb.OriginKey, group[:]), until)
 		if err != nil {
 			return chain, err
 		}
 		chain.Eras = append(chain.Eras, statedb.Era{After: max(moved, r.Registry.Standing(group).FinalAt), Group: group})
+		hasNoPast = hasNoPast || moved == 0 && r.Registry.Standing(group).Cutoff == 0
 		var earlier common.Hash
 		for _, d := range r.Registry.StepsIn(moved) {
 			before, err := statedb.NewState(state.From, moved-1).Group(wire.PartiesHash(d.Motion.Flagged(wire.FlagBefore)))
@@ -121,6 +124,9 @@ func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 			}
 		}
 		group, until = earlier, moved-1
+	}
+	if hasNoPast {
+		chain.Eras = append(chain.Eras, statedb.Era{Group: statedb.NoGroup})
 	}
 	return chain, nil
 }

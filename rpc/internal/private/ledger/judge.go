@@ -24,6 +24,9 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 	} else if err == nil && scope.Parties != nil {
 		err = a.judgeGroup(scope.Parties, block)
 	}
+	if err == nil && scope.Recipient != nil {
+		err = a.judgeOwner(*scope.Recipient, scope.Parties, block)
+	}
 	if err == nil && scope.BeforeImport {
 		err = a.judgeImports(scope.Addresses)
 	}
@@ -135,6 +138,16 @@ func (a *Agreement) judgeGroup(parties []string, block uint64) error {
 		if slices.Equal(a.Contracts[stopped.Contract], parties) {
 			return refusal(ReasonStopped, "the group's contract %v is stopped, so this node may lack some of its events: see "+
 				"`quorumkit status`", stopped.Contract)
+		}
+	}
+	return nil
+}
+
+// judgeOwner refuses while a change waits that gives a contract to a group, or takes it away.
+func (a *Agreement) judgeOwner(contract common.Address, parties []string, block uint64) error {
+	for _, change := range a.changing {
+		if change.Covers(block) && change.Names(contract) && (slices.Equal(change.Before, parties) || slices.Equal(change.After, parties)) {
+			return a.ErrHeld(change)
 		}
 	}
 	return nil

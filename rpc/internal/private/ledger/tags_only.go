@@ -78,7 +78,7 @@ func (x *Executor) noteUntaggedNeeded() (time.Time, error) {
 
 // noteHadUntagged lets the journal remember that a payload without a tag has run, as a repair loses the private state.
 func (x *Executor) noteHadUntagged() error {
-	if x.Journal.HadUntagged.Load() || x.Journal.IsTagsOnly.Load() {
+	if x.Journal.HadUntagged.Load() {
 		return nil
 	}
 	if hasRun, err := x.Store.HasAny(statedb.UntaggedKey); err != nil || !hasRun {

@@ -22,6 +22,9 @@ type Era struct {
 	Group common.Hash
 }
 
+// NoGroup has the era before a chain id's first group, in which its chain lists no private results.
+var NoGroup = common.MaxHash
+
 func (c GroupChain) groupIn(block uint64) (group common.Hash, isFinal bool) {
 	for _, e := range c.Eras {
 		if block > e.After {
