@@ -1,6 +1,7 @@
 package private
 
 import (
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 
 	"fmt"
@@ -99,4 +100,63 @@ func TestGroupURLHasOneReceipt(t *testing.T) {
 		c.commit(c.all()...)
 		c.wantOneStatus("listed, listed later, by hash", first, c.listedStatus(group, block, tx.Hash()), c.statusAt(group, tx.Hash()))
 	})
+}
+
+// groupWithALog starts a new network, in which some parties have one contract that has emitted one log.
+func groupWithALog(t *testing.T, parties []string) (c *consortium, contract common.Address, path, query string) {
+	c = newConsortium(newNetwork(t, parties...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a := c.nodes["A"]
+	_, contract = c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0), parties...)
+	c.commit(c.all()...)
+	c.private(a, 0, &contract, []byte{1}, parties...)
+	block := c.commit(c.all()...)
+	return c, contract, c.groupAt(a, parties).Path(), fmt.Sprintf(`[{"fromBlock":"0x0","toBlock":"0x%x"}]`, block)
+}
+
+func (c *consortium) servedLogs(party, path, query string) string {
+	c.Helper()
+	answer := OpenPort(c.T, c.nodes[party], c.geth, path)("eth_getLogs", query)
+	if len(answer.Get("result").Array()) != 1 {
+		c.Fatal("the scene is wrong:", answer.Raw)
+	}
+	return answer.Get("result").Raw
+}
+
+func TestGroupURLKeepsItsLogsAtAPartyThatReturns(t *testing.T) {
+	t.Parallel()
+	c, contract, path, query := groupWithALog(t, abc)
+	first := c.servedLogs("C", path, query)
+	failed, _ := c.private(c.nodes["A"], 0, nil, []byte{byte(vm.INVALID)}, abc...)
+	block := c.commit(c.all()...)
+	listed := func(party string) string {
+		return c.listedStatus(OpenPort(t, c.nodes[party], c.geth, path), block, failed)
+	}
+	status := listed("C")
+	c.change(c.nodes, "A", removing("C", contract))
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("C", contract))
+	c.commit(c.all()...)
+	if c.groupAt(c.nodes["C"], abc).Path() != path {
+		t.Fatal("the scene is wrong: the chain id has not returned")
+	}
+	if now := c.servedLogs("C", path, query); now != first {
+		t.Errorf("C has served %s, and now serves %s", first, now)
+	}
+	c.wantOneStatus("C, A later, C later", status, listed("A"), listed("C"))
+}
+
+func TestListedURLKeepsItsLogsWhileTheNodeRecovers(t *testing.T) {
+	t.Parallel()
+	c, contract, _, query := groupWithALog(t, abd)
+	c.change(c.nodes, "A", removing("D", contract))
+	c.commit(c.all()...)
+	c.private(c.nodes["A"], 0, &contract, []byte{1}, "B")
+	c.commit(c.all()...)
+	c.edit("A", func(m *fakeManager) { m.name = "node1" }, c.all()...)
+	first := c.servedLogs("B", "/private/node1", query)
+	c.commit(c.restore("B"))
+	if answer := OpenPort(t, c.nodes["B"], c.geth, "/private/node1")("eth_getLogs", query); !answer.Get("error").Exists() {
+		t.Errorf("B has served %s, and now serves %s", first, answer.Raw)
+	}
 }

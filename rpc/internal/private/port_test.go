@@ -17,6 +17,7 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/tidwall/gjson"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -356,4 +357,23 @@ func TestStoredCreationThatSucceedsInPublicHasOneCode(t *testing.T) {
 	if second := port("eth_getCode", params); first.Get("result").Exists() && first.Get("result").Raw != second.Get("result").Raw {
 		t.Errorf("the code at block %d was %s, and is %s", block, first.Get("result").Raw, second.Raw)
 	}
+}
+
+// B's removal waits behind D's marker. Meanwhile a call without an announcement is published.
+func TestUnannouncedCallHasOneReceiptAtAPartyThatLeaves(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	moved := c.contracts[1]
+	c.private(a, 0, nil, box, "D") // so that the remaining parties are a final group already
+	c.commit(c.all()...)
+	change := c.changeBehindMarker(removing("B", moved), abd)
+	tx := c.stored("D", &moved, write(0, 4))
+	c.publish(tx)
+	c.commit(c.all()...)
+	port := c.portOf(b)
+	first := c.statusAt(port, tx.Hash())
+	c.void(a, b, d)
+	c.untilChange(b, change, ledger.ChangeDone)
+	c.untilFree(a, b)
+	c.wantOneStatus("B, B later", first, c.statusAt(port, tx.Hash()))
 }

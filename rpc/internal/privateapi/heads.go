@@ -40,10 +40,17 @@ func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Dura
 	if v.group, err = u.knownGroup(ctx); err != nil {
 		return v, err
 	}
-	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties}, patience); err != nil {
+	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties, ChainID: u.listed != nil}, patience); err != nil {
 		return v, err
 	}
-	v.chain, err = u.api.ChainOf(v.group)
+	if v.chain, err = u.api.ChainOf(v.group); err != nil {
+		return v, err
+	}
+	var earlier ledger.Scope
+	for _, era := range v.chain.Eras {
+		earlier.Served = append(earlier.Served, era.Group)
+	}
+	_, err = u.api.gate.Enter(ctx, block, earlier, 0)
 	return v, err
 }
 

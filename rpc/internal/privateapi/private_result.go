@@ -25,9 +25,7 @@ func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMes
 	receipt, err := receiptIn(own.View, hash, own.Block)
 	if err == nil && (receipt == nil || !own.chain.Shows(receipt)) && isCall(public) {
 		_, doubt := api.gate.Enter(ctx, own.Block, ledger.Scope{Parties: own.group.Parties, Recipient: &to}, 0)
-		if err = api.ifMayBePrivate(ctx, hash, doubt); err == nil && api.isPrivate(to) {
-			receipt, err = api.unannounced(ctx, own.View, public)
-		}
+		receipt, err = api.unannounced(ctx, own.View, public, doubt)
 	}
 	if receipt == nil || !own.chain.Shows(receipt) {
 		return nil, err
@@ -91,24 +89,11 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wir
 	}
 	// A payload that is missing may have created a contract there, or brought one back.
 	_, doubt := api.gate.Enter(ctx, block, addresses(to), 0)
-	if api.isPrivate(to) {
-		receipt, err = api.unannounced(ctx, view, public)
+	if doubt == ledger.ErrPublic {
+		return nil, nil, nil
 	}
-	if receipt == nil && err == nil && doubt != ledger.ErrPublic {
-		err = api.ifMayBePrivate(ctx, hash, doubt)
-	}
+	receipt, err = api.unannounced(ctx, view, public, doubt)
 	return receipt, nil, err
-}
-
-// ifMayBePrivate returns the gate's refusal, if any, unless a transaction's data shows that it is public.
-func (api *API) ifMayBePrivate(ctx context.Context, hash common.Hash, refusal error) error {
-	if refusal == nil {
-		return nil
-	}
-	if has, err := api.hasHashAsData(ctx, hash); !has || err != nil {
-		return err
-	}
-	return refusal
 }
 
 // hasHashAsData reports whether the data of a transaction may be the hash of a payload.
@@ -119,18 +104,24 @@ func (api *API) hasHashAsData(ctx context.Context, hash common.Hash) (bool, erro
 }
 
 // unannounced returns a failed receipt for a transaction that looks like a private call to a final contract, and was published
-// past its parties. Its public receipt would show a success.
-func (api *API) unannounced(ctx context.Context, view *ledger.View, public json.RawMessage) (*wire.Receipt, error) {
+// past its parties. Its public receipt would show a success. doubt is the gate's refusal to say whose contract the recipient is, if
+// any. It is returned only for a transaction with such data.
+func (api *API) unannounced(ctx context.Context, view *ledger.View, public json.RawMessage, doubt error) (*wire.Receipt, error) {
 	var tx struct {
 		TransactionHash common.Hash
 		From, To        common.Address
 	}
 	json.Unmarshal(public, &tx) // geth wrote it
-	group, err := view.FinalGroupOf(tx.To, view.Block)
-	if group == (common.Hash{}) || err != nil {
-		return nil, err
+	if doubt == nil && !api.isPrivate(tx.To) {
+		return nil, nil
 	}
 	if has, err := api.hasHashAsData(ctx, tx.TransactionHash); !has || err != nil {
+		return nil, err
+	} else if doubt != nil {
+		return nil, doubt
+	}
+	group, err := view.FinalGroupOf(tx.To, view.Block)
+	if group == (common.Hash{}) || err != nil {
 		return nil, err
 	}
 	const reason = "no party's node has announced this transaction, so it does not count: send it with eth_sendRawPrivateTransaction"

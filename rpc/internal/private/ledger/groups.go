@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -105,30 +104,24 @@ func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	state, done := r.LatestState()
 	defer done()
 	chain := statedb.GroupChain{ID: g.ChainID.Uint64()}
-	// Only payloads without tags give a chain id results from before its first era.
-	hasNoPast := r.Journal.IsTagsOnly.Load() && !r.Journal.HadUntagged.Load()
-	for group, until := wire.PartiesHash(g.Parties), state.Block; r.Registry.Standing(group).IsFinalAfter(until); {
-		origin, moved, err := statedb.VersionAt(state.From, statedb.Key(statedb.OriginKey, group[:]), until)
-		if err != nil {
+	tenures, err := state.Tenures(wire.PartiesHash(g.Parties))
+	hasOnlyTags := r.Journal.IsTagsOnly.Load() && !r.Journal.HadUntagged.Load()
+	for i, t := range tenures {
+		if i > 0 && t.Until < tenures[i-1].After { // this node was no party in between
+			chain.Eras = append(chain.Eras, statedb.Era{After: t.Until, Group: statedb.NoGroup})
+		}
+		standing := r.Registry.Standing(t.Group)
+		isFinal := standing.IsFinalAfter(t.Until)
+		if isFinal {
+			chain.Eras = append(chain.Eras, statedb.Era{After: max(t.After, standing.FinalAt), Group: t.Group})
+		}
+		// Results without tags name no group, so the blocks that may have some list those of all groups.
+		if !hasOnlyTags && (!isFinal || standing.Cutoff != 0 && standing.FinalAt > t.After) {
 			return chain, err
 		}
-		chain.Eras = append(chain.Eras, statedb.Era{After: max(moved, r.Registry.Standing(group).FinalAt), Group: group})
-		hasNoPast = hasNoPast || moved == 0 && r.Registry.Standing(group).Cutoff == 0
-		var earlier common.Hash
-		for _, d := range r.Registry.StepsIn(moved) {
-			before, err := statedb.NewState(state.From, moved-1).Group(wire.PartiesHash(d.Motion.Flagged(wire.FlagBefore)))
-			if err != nil {
-				return chain, err
-			} else if bytes.Equal(before.Origin[:], origin) {
-				earlier = before.Parties
-			}
-		}
-		group, until = earlier, moved-1
 	}
-	if hasNoPast {
-		chain.Eras = append(chain.Eras, statedb.Era{Group: statedb.NoGroup})
-	}
-	return chain, nil
+	chain.Eras = append(chain.Eras, statedb.Era{Group: statedb.NoGroup})
+	return chain, err
 }
 
 // LogsBefore returns the number that a chain adds to the indexes of a public transaction's logs.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -23,6 +24,12 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 		err = a.judgeParties(scope.Parties, block)
 	} else if err == nil && scope.Parties != nil {
 		err = a.judgeGroup(scope.Parties, block)
+	}
+	if err == nil && scope.ChainID {
+		err = a.judgeChainID(scope.Parties)
+	}
+	if err == nil && len(scope.Served) > 0 {
+		err = a.judgeServed(scope.Served...)
 	}
 	if err == nil && scope.Recipient != nil {
 		err = a.judgeOwner(*scope.Recipient, scope.Parties, block)
@@ -139,6 +146,14 @@ func (a *Agreement) judgeGroup(parties []string, block uint64) error {
 			return refusal(ReasonStopped, "the group's contract %v is stopped, so this node may lack some of its events: see "+
 				"`quorumkit status`", stopped.Contract)
 		}
+	}
+	return nil
+}
+
+// judgeChainID refuses while a group is held before one of its changes, as that may give it another chain id.
+func (a *Agreement) judgeChainID(parties []string) error {
+	if h := a.holds[wire.PartiesHash(parties)]; h.At != 0 && a.Registry.NextChange(parties, h.At-1) != math.MaxUint64 {
+		return a.ErrHeld(h)
 	}
 	return nil
 }

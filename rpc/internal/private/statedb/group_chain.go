@@ -1,6 +1,9 @@
 package statedb
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
@@ -22,8 +25,37 @@ type Era struct {
 	Group common.Hash
 }
 
-// NoGroup has the era before a chain id's first group, in which its chain lists no private results.
+// NoGroup has the eras in which none of this node's groups had a chain id. Its chain then lists no private results.
 var NoGroup = common.MaxHash
+
+// A Tenure is a time in which a group has had a chain id.
+type Tenure struct {
+	Group        common.Hash
+	After, Until uint64 // blocks
+}
+
+// Tenures returns a group's tenure of its present chain id, and then the earlier ones that this node knows, the latest first.
+func (s *State) Tenures(group common.Hash) ([]Tenure, error) {
+	present, err := s.Group(group)
+	if err != nil {
+		return nil, err
+	}
+	var all []Tenure
+	until := map[common.Hash]uint64{present.Origin: s.Block}
+	err = Each(s.From, Key(OriginKey), nil, func(versioned, origin []byte) (bool, error) { // each group's latest first
+		key, block := versionOf(versioned)
+		if holder := common.Hash(key[1:]); block <= s.Block {
+			if common.BytesToHash(origin) == present.Origin {
+				all = append(all, Tenure{holder, block, cmp.Or(until[holder], s.Block)})
+			}
+			until[holder] = block
+		}
+		return true, nil
+	})
+	all = append(all, Tenure{present.Origin, 0, until[present.Origin]}) // an origin is the hash of its first parties, if of any
+	slices.SortStableFunc(all, func(a, b Tenure) int { return cmp.Compare(b.After, a.After) })
+	return all[max(0, slices.IndexFunc(all, func(t Tenure) bool { return t.Group == group })):], err
+}
 
 func (c GroupChain) groupIn(block uint64) (group common.Hash, isFinal bool) {
 	for _, e := range c.Eras {
