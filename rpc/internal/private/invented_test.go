@@ -105,6 +105,13 @@ func TestInventedContractDecidesNothingForAnotherGroup(t *testing.T) {
 	}
 }
 
+func TestOfferOfAnAccountsAddressIsRefused(t *testing.T) {
+	t.Parallel()
+	c, _, _, _ := finalBoxes(t)
+	_, err := c.offer(&wire.Proposal{Contracts: []common.Address{c.account(0)}, Add: []string{"A"}})
+	c.wantError(err, "is an account")
+}
+
 func TestOfferCannotReplaceAContractWhileAPartyIsDenied(t *testing.T) {
 	t.Parallel()
 	for name, box := range map[string]int{"by a party": 1, "by an outsider": 2} {

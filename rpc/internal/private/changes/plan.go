@@ -200,7 +200,8 @@ func (c *Changes) CheckApproval(ctx context.Context, identity *tm.Identity, p *w
 
 const codesPerBatch = 100
 
-// checkJoining refuses to let a handover replace a public contract, or a private one whose parties were not all asked.
+// checkJoining refuses to let a handover replace a public contract or an account, or a private contract whose parties were not all
+// asked. A contract at an account's address would make each transaction of that account wait for the handover.
 func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *wire.Proposal) error {
 	for _, contract := range p.Contracts {
 		if parties, err := c.WritableParties(contract); err == nil {
@@ -214,15 +215,21 @@ func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *wi
 		}
 	}
 	for contracts := range slices.Chunk(p.Contracts, codesPerBatch) {
-		codes, batch := make([]hexutil.Bytes, len(contracts)), make([]rpc.BatchElem, len(contracts))
+		codes, nonces := make([]hexutil.Bytes, len(contracts)), make([]hexutil.Uint64, len(contracts))
+		var batch []rpc.BatchElem
 		for i, contract := range contracts {
-			batch[i] = rpc.BatchElem{Method: "eth_getCode", Args: []any{contract, "latest"}, Result: &codes[i]}
+			batch = append(batch, rpc.BatchElem{Method: "eth_getCode", Args: []any{contract, "latest"}, Result: &codes[i]},
+				rpc.BatchElem{Method: "eth_getTransactionCount", Args: []any{contract, "latest"}, Result: &nonces[i]})
 		}
 		if err := evm.CallAll(ctx, c.chain.Geth, batch); err != nil {
 			return err
 		}
 		if i := slices.IndexFunc(codes, func(code hexutil.Bytes) bool { return len(code) > 0 }); i >= 0 {
 			return fmt.Errorf("%v is a public contract", contracts[i])
+		}
+		// A creation from /storeraw can leave the nonce 1 in public, if its hash happens to be valid code.
+		if i := slices.IndexFunc(nonces, func(nonce hexutil.Uint64) bool { return nonce > 1 }); i >= 0 {
+			return fmt.Errorf("%v is an account, and no contract", contracts[i])
 		}
 	}
 	return nil
