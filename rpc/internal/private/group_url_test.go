@@ -146,17 +146,80 @@ func TestGroupURLKeepsItsLogsAtAPartyThatReturns(t *testing.T) {
 	c.wantOneStatus("C, A later, C later", status, listed("A"), listed("C"))
 }
 
-func TestListedURLKeepsItsLogsWhileTheNodeRecovers(t *testing.T) {
+// wantNoOtherAnswersAfterRestore restores a party, which must then refuse or answer as before. A question is a method, its
+// parameters, and a field of the answer.
+func (c *consortium) wantNoOtherAnswersAfterRestore(party, path string, questions [][3]string) {
+	c.Helper()
+	ask := func(q [3]string) string { return OpenPort(c.T, c.nodes[party], c.geth, path)(q[0], q[1]).Get(q[2]).Raw }
+	var first []string
+	for _, q := range questions {
+		first = append(first, ask(q))
+	}
+	c.commit(c.restore(party))
+	for i, q := range questions {
+		if now := ask(q); first[i] == "" || now != "" && now != first[i] {
+			c.Errorf("%s: %s was %q, and is %q", q[0], q[2], first[i], now)
+		}
+	}
+}
+
+// B's backup is from before D's removal, which has moved the chain id.
+func TestListedURLWhileTheNodeRecovers(t *testing.T) {
 	t.Parallel()
 	c, contract, _, query := groupWithALog(t, abd)
+	tx, _ := c.private(c.nodes["A"], 0, &contract, []byte{1}, abd...)
+	block := c.commit(c.all()...)
+	c.backUp("B")
 	c.change(c.nodes, "A", removing("D", contract))
 	c.commit(c.all()...)
-	c.private(c.nodes["A"], 0, &contract, []byte{1}, "B")
-	c.commit(c.all()...)
 	c.edit("A", func(m *fakeManager) { m.name = "node1" }, c.all()...)
-	first := c.servedLogs("B", "/private/node1", query)
-	c.commit(c.restore("B"))
-	if answer := OpenPort(t, c.nodes["B"], c.geth, "/private/node1")("eth_getLogs", query); !answer.Get("error").Exists() {
-		t.Errorf("B has served %s, and now serves %s", first, answer.Raw)
+	questions := [][3]string{
+		{"eth_chainId", "[]", "result"},
+		{"eth_getLogs", query, "result"},
+		{"eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx), "result.logs.0.logIndex"},
+		{"eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x%x","toBlock":"0x%x"}]`, contract, block, block), "result.0.logIndex"},
+	}
+	c.wantNoOtherAnswersAfterRestore("B", "/private/node1", questions)
+}
+
+// C has left and returned. Its backup is from the time in between.
+func TestGroupURLWhileAReturnedPartyRecovers(t *testing.T) {
+	t.Parallel()
+	c, contract, path, _ := groupWithALog(t, abc)
+	tx, _ := c.private(c.nodes["A"], 0, &contract, []byte{1}, abc...)
+	block := c.commit(c.all()...)
+	c.change(c.nodes, "A", removing("C", contract))
+	c.commit(c.all()...)
+	c.backUp("C")
+	c.change(c.nodes, "A", adding("C", contract))
+	c.commit(c.all()...)
+	questions := [][3]string{
+		{"eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx), "result.logs.0.logIndex"},
+		{"eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x%x","toBlock":"0x%x"}]`, contract, block, block), "result.0.logIndex"},
+	}
+	c.wantNoOtherAnswersAfterRestore("C", path, questions)
+}
+
+// The chain id has gone to A and B. Later the guard stops the group with D, for a block after that move.
+func TestFormerGroupStopsNoOtherURL(t *testing.T) {
+	t.Parallel()
+	c, contract, path, _ := groupWithALog(t, abd)
+	c.change(c.nodes, "A", removing("D", contract))
+	c.commit(c.all()...)
+	_, other := c.private(c.nodes["A"], 0, nil, box, abd...)
+	c.commit(c.all()...)
+	c.private(c.nodes["A"], 0, &contract, []byte{byte(vm.STOP)}, "B")
+	c.commit(c.all()...)
+	c.set(c.nodes["D"], 0, other, 0, 80, abd...)
+	c.commit(c.all()...)
+	b := c.damageLastPayload("B", write(0, 81))
+	if answer := c.portOf(b)("eth_getCode", fmt.Sprintf(`["%v","latest"]`, other)); answer.Get("error.data.reason").Str != "stopped" {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	if answer := c.portOf(b)("eth_getCode", fmt.Sprintf(`["%v","latest"]`, contract)); !answer.Get("result").Exists() {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	if answer := OpenPort(t, b, c.geth, path)("eth_blockNumber", "[]"); !answer.Get("result").Exists() {
+		t.Error("the URL of A and B refuses:", answer.Raw)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/big"
 	"slices"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -30,20 +31,39 @@ func (u *privateURL) group(ctx context.Context) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
-	block := view.Block
-	find := func(chainID uint64) (*statedb.Group, error) { return u.api.GroupWithChainID(ctx, chainID, block) }
-	if u.listed != nil {
-		g, err := u.api.groupOf(ctx, u.listed, block)
-		if err != nil {
-			return nil, err
-		}
-		return &group{u.listed, g.Parties, g.ChainID, g.FirstNonce, find}, nil
-	}
-	g, err := find(u.groupID)
+	g, err := u.latestGroup(ctx, executionTimeout)
 	if err != nil {
 		return nil, err
 	}
-	return &group{g.Parties, g.Parties, g.ChainID, g.FirstNonce, find}, nil
+	recipients := u.listed
+	if recipients == nil {
+		recipients = g.Parties
+	}
+	find := func(chainID uint64) (*statedb.Group, error) { return u.api.GroupWithChainID(ctx, chainID, view.Block) }
+	return &group{recipients, g.Parties, g.ChainID, g.FirstNonce, find}, nil
+}
+
+// latestGroup returns the URL's group after the last block that has run. It refuses while a change waits that could give the URL's
+// parties another chain id, or could bring back the one that it names.
+func (u *privateURL) latestGroup(ctx context.Context, patience time.Duration) (*statedb.Group, error) {
+	g, err := u.findGroup(ctx)
+	scope := ledger.Scope{ChainIDOf: []string{}}
+	if u.listed != nil && err == nil {
+		scope.ChainIDOf = g.Parties
+	} else if u.listed != nil || err == nil {
+		return g, err
+	}
+	if _, err := u.api.gate.Enter(ctx, 0, scope, patience); ledger.ReasonOf(err) == ledger.ReasonHeld {
+		return nil, err
+	}
+	return u.findGroup(ctx) // the change may have run meanwhile
+}
+
+func (u *privateURL) findGroup(ctx context.Context) (*statedb.Group, error) {
+	if u.listed != nil {
+		return u.api.groupOf(ctx, u.listed, u.api.Block())
+	}
+	return u.api.GroupWithChainID(ctx, u.groupID, u.api.Block())
 }
 
 // recipients returns the parties that a transaction for the URL names.

@@ -37,20 +37,15 @@ func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Dura
 	if _, err = u.api.gate.Enter(ctx, block, lists, patience); err != nil {
 		return v, err
 	}
-	if v.group, err = u.knownGroup(ctx); err != nil {
+	if v.group, err = u.latestGroup(ctx, patience); err != nil {
 		return v, err
 	}
-	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties, ChainID: u.listed != nil}, patience); err != nil {
+	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties}, patience); err != nil {
 		return v, err
 	}
-	if v.chain, err = u.api.ChainOf(v.group); err != nil {
-		return v, err
+	if v.chain, err = u.api.ChainOf(v.group); err == nil {
+		_, err = u.api.gate.Enter(ctx, block, ledger.Scope{Eras: v.chain.Eras}, 0)
 	}
-	var earlier ledger.Scope
-	for _, era := range v.chain.Eras {
-		earlier.Served = append(earlier.Served, era.Group)
-	}
-	_, err = u.api.gate.Enter(ctx, block, earlier, 0)
 	return v, err
 }
 

@@ -16,6 +16,7 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
@@ -37,10 +38,10 @@ func viewedChain(ctx context.Context) (statedb.GroupChain, error) {
 	if u == nil {
 		return statedb.GroupChain{}, nil
 	}
-	g, err := u.knownGroup(ctx)
+	g, err := u.latestGroup(ctx, 0)
 	if err == nil {
 		return u.api.ChainOf(g)
-	} else if u.listed == nil { // a party that has left can still read the past
+	} else if u.listed == nil && ledger.ReasonOf(err) == "" { // a party that has left can still read the past
 		err = nil
 	}
 	return statedb.GroupChain{ID: u.groupID}, err
@@ -66,14 +67,6 @@ func (u *privateURL) registerView(table *methods.Table) {
 	} {
 		table.Add(name, method)
 	}
-}
-
-// knownGroup returns the URL's group after the last block that has run. Unlike group, it does not wait.
-func (u *privateURL) knownGroup(ctx context.Context) (*statedb.Group, error) {
-	if u.listed != nil {
-		return u.api.groupOf(ctx, u.listed, u.api.Block())
-	}
-	return u.api.GroupWithChainID(ctx, u.groupID, u.api.Block())
 }
 
 // A groupCall is a private transaction that a user has signed for a group, or one without a signature of its own, whose group

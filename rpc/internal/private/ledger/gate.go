@@ -56,8 +56,8 @@ type Scope struct {
 	Publishes    bool            // data for those addresses, so that any doubt is a reason to refuse
 	Parties      []string        // all results of this group up to the block
 	OnlyNonces   bool            // of that group, which a stopped contract leaves right
-	ChainID      bool            // the one that this group has by now, whatever the block
-	Served       []common.Hash   // old results of these groups
+	ChainIDOf    []string        // the chain id that this group has by now, whatever the block; if empty, those of all groups
+	Eras         []statedb.Era   // the results of the groups that have had a chain id, during that time
 	Recipient    *common.Address // whether this is a contract of that group
 	Transaction  *common.Hash    // the result of this transaction of the block
 	WholeBlock   bool            // the results of all transactions of the block

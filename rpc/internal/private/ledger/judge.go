@@ -25,11 +25,13 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 	} else if err == nil && scope.Parties != nil {
 		err = a.judgeGroup(scope.Parties, block)
 	}
-	if err == nil && scope.ChainID {
-		err = a.judgeChainID(scope.Parties)
+	if err == nil && scope.ChainIDOf != nil {
+		err = a.judgeChainID(scope.ChainIDOf)
 	}
-	if err == nil && len(scope.Served) > 0 {
-		err = a.judgeServed(scope.Served...)
+	for i := 1; err == nil && i < len(scope.Eras); i++ {
+		if group := scope.Eras[i].Group; a.differing[group] <= scope.Eras[i-1].After {
+			err = a.judgeServed(group)
+		}
 	}
 	if err == nil && scope.Recipient != nil {
 		err = a.judgeOwner(*scope.Recipient, scope.Parties, block)
@@ -150,10 +152,13 @@ func (a *Agreement) judgeGroup(parties []string, block uint64) error {
 	return nil
 }
 
-// judgeChainID refuses while a group is held before one of its changes, as that may give it another chain id.
+// judgeChainID refuses while a group is held before one of its changes, as that may give it another chain id. Without
+// parties it does so for any group.
 func (a *Agreement) judgeChainID(parties []string) error {
-	if h := a.holds[wire.PartiesHash(parties)]; h.At != 0 && a.Registry.NextChange(parties, h.At-1) != math.MaxUint64 {
-		return a.ErrHeld(h)
+	for _, h := range a.holds {
+		if (len(parties) == 0 || slices.Equal(h.Parties, parties)) && a.Registry.NextChange(h.Parties, h.At-1) != math.MaxUint64 {
+			return a.ErrHeld(h)
+		}
 	}
 	return nil
 }
