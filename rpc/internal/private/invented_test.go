@@ -245,13 +245,13 @@ func (c *consortium) handOverFactory(account common.Address, nonce uint64) {
 func TestOutsiderCannotOverwriteAContract(t *testing.T) {
 	t.Parallel()
 	c, a, b, d := finalBoxes(t)
+	factory := c.account(2)
+	c.handOverFactory(factory, 1) // while the account is unused, as A refuses the offer afterwards
 	c.private(a, 2, nil, box, "B")
 	_, contract := c.private(a, 2, nil, box, "B")
 	c.commit(c.all()...)
 	c.set(a, 0, contract, 0, 80, "B")
 	c.commit(c.all()...)
-	factory := c.account(2)
-	c.handOverFactory(factory, 1)
 	c.wantParties(a, contract, ab...)
 	c.sendUnchecked(d, wire.Transaction{To: &factory, Parties: ad})
 	c.commit(a, b)

@@ -13,6 +13,7 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // A group is the chain that a private URL stands for at the latest block.
@@ -118,11 +119,10 @@ func (api *API) privateGroup(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, err
 	}
 	return func(ctx context.Context) (any, error) {
-		view, err := api.enter(ctx, nil, lists)
-		if err != nil {
+		if _, err := api.enter(ctx, nil, lists); err != nil {
 			return nil, err
 		}
-		g, err := api.groupOf(ctx, recipients, view.Block)
+		g, err := (&privateURL{api: api, listed: wire.OrEmpty(recipients)}).latestGroup(ctx, executionTimeout)
 		if err != nil {
 			return nil, err
 		}

@@ -83,8 +83,8 @@ func (api *API) streamLogs(ctx context.Context, cursor *logCursor, heads *geth.S
 				return ctx.Err()
 			}
 			// A block is undone, and runs again, when a payload without a tag arrives late. Only logs that are not final change.
-			if len(block.Logs) > 0 && block.Number <= highest && block.Number < cursor.nextPrivate && cursor.covers(block.Number) {
-				if cursor.ordering != nil {
+			if len(block.Receipts) > 0 && block.Number <= highest && block.Number < cursor.nextPrivate && cursor.covers(block.Number) {
+				if cursor.ordering != nil && len(block.Logs) > 0 {
 					return fmt.Errorf("the private transactions of block %d have run again, which changes the indexes of its logs", block.Number)
 				}
 				chain, err := viewedChain(context.WithValue(ctx, urlKey{}, cursor.url))

@@ -29,9 +29,7 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 		err = a.judgeChainID(scope.ChainIDOf)
 	}
 	for i := 1; err == nil && i < len(scope.Eras); i++ {
-		if group := scope.Eras[i].Group; a.differing[group] <= scope.Eras[i-1].After {
-			err = a.judgeServed(group)
-		}
+		err = a.judgeFormer(scope.Eras[i].Group, min(block, scope.Eras[i-1].After))
 	}
 	if err == nil && scope.Recipient != nil {
 		err = a.judgeOwner(*scope.Recipient, scope.Parties, block)
@@ -177,7 +175,7 @@ func (a *Agreement) judgeContract(contract common.Address, block uint64) error {
 	if h, isHeld := a.holdOf(contract, block); isHeld {
 		return a.ErrHeld(h)
 	}
-	err := a.judgeServed(a.groupsUntil(contract, block)...)
+	err := cmp.Or(a.judgeServed(wire.PartiesHash(a.Contracts[contract])), a.judgeFormerGroups(contract, block))
 	if a.isParty(contract) {
 		err = cmp.Or(err, a.judgeParties(a.Contracts[contract], block))
 	}
@@ -187,15 +185,30 @@ func (a *Agreement) judgeContract(contract common.Address, block uint64) error {
 	return err
 }
 
-// groupsUntil returns the present group of a contract, and the one that it had after a block if the guard has stopped any.
-func (a *Agreement) groupsUntil(contract common.Address, block uint64) []common.Hash {
-	groups := []common.Hash{wire.PartiesHash(a.Contracts[contract])}
-	if len(a.differing) > 0 {
-		if then, _ := statedb.NewState(a.Store.Db, block).Account(contract); then != nil {
-			groups = append(groups, then.Parties)
-		}
+// judgeFormer refuses if a group that once had a contract or a chain id is held or stopped from a block of that time.
+func (a *Agreement) judgeFormer(group common.Hash, until uint64) error {
+	if h := a.holds[group]; h.Covers(until) {
+		return a.ErrHeld(h)
+	} else if a.differing[group] <= until {
+		return a.judgeServed(group)
 	}
-	return groups
+	return nil
+}
+
+// judgeFormerGroups judges each group that has had a contract up to a block, if the guard has stopped any group.
+func (a *Agreement) judgeFormerGroups(contract common.Address, block uint64) error {
+	for until := block; len(a.differing) > 0 && until > 0; {
+		then, err := statedb.NewState(a.Store.Db, until).Account(contract)
+		if then == nil || err != nil {
+			return err
+		}
+		_, since, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.AccountKey, contract[:]), until)
+		if err = cmp.Or(err, a.judgeFormer(then.Parties, until)); err != nil {
+			return err
+		}
+		until = since - 1
+	}
+	return nil
 }
 
 func (a *Agreement) judgeDigests(contract common.Address) error {
