@@ -1,11 +1,6 @@
 package private
 
 import (
-	"bytes"
-	"maps"
-
-	"quorumkit.invalid/rpc/internal/tm"
-
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 
@@ -228,65 +223,4 @@ func TestFormerGroupStopsNoOtherURL(t *testing.T) {
 	if answer := OpenPort(t, b, c.geth, path)("eth_blockNumber", "[]"); !answer.Get("result").Exists() {
 		t.Error("the URL of A and B refuses:", answer.Raw)
 	}
-}
-
-// logger starts a new network of four members. Some have a contract that has logged the size of one call's data.
-func logger(t *testing.T, parties []string) (c *consortium, contract common.Address, tx common.Hash, block uint64) {
-	c = newConsortium(newNetwork(t, allParties...).upgrade(), 0)
-	c.awaitTagsOnly(c.all()...)
-	_, contract = c.private(c.nodes["A"], 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), parties...)
-	c.commit(c.all()...)
-	tx, _ = c.private(c.nodes["A"], 0, &contract, []byte{19, 19}, parties...)
-	return c, contract, tx, c.commit(c.all()...)
-}
-
-// The guard stops the group that had the contract when it logged. The contract has other parties by now.
-func TestGuardCoversTheLogsOfAFormerGroup(t *testing.T) {
-	t.Parallel()
-	c, contract, tx, _ := logger(t, abd)
-	c.change(c.nodes, "A", removing("D", contract))
-	c.commit(c.all()...)
-	query := fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0","toBlock":"latest"}]`, contract)
-	first := c.portOf(c.nodes["B"])("eth_getLogs", query).Get("result.0.data").Str
-	c.edit("B", func(m *fakeManager) {
-		m.payloads, m.isCutOff = maps.Clone(m.payloads), true
-		for hash, payload := range m.payloads {
-			if call := wire.Decode(payload.Payload); call != nil && bytes.Equal(call.Data, []byte{19, 19}) {
-				damaged := *payload
-				call.Data = []byte{19}
-				damaged.Payload, _ = call.Encode()
-				m.payloads[hash] = &damaged
-			}
-		}
-	})
-	b := c.rebuild("B")
-	c.commit(b)
-	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx)); answer.Get("error.data.reason").Str != "stopped" {
-		t.Fatal("the scene is wrong:", answer.Raw)
-	}
-	if now := c.portOf(b)("eth_getLogs", query); now.Get("result").Exists() && now.Get("result.0.data").Str != first {
-		t.Errorf("the log had the data %s, and the answer is now %s", first, now.Raw)
-	}
-}
-
-// C leaves, and returns together with D. After a restore it has the payloads since its return, and not yet the older ones.
-func TestGroupURLWaitsForAnEarlierGroupThatIsPaused(t *testing.T) {
-	t.Parallel()
-	c, contract, tx, block := logger(t, abc)
-	path := c.groupAt(c.nodes["A"], abc).Path()
-	c.change(c.nodes, "A", removing("C", contract))
-	c.commit(c.all()...)
-	var older map[string]*tm.Payload
-	c.edit("C", func(m *fakeManager) { older = maps.Clone(m.payloads) })
-	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Add: []string{"C", "D"}})
-	c.commit(c.all()...)
-	c.edit("C", func(m *fakeManager) {
-		newer := maps.Clone(m.payloads)
-		maps.DeleteFunc(newer, func(hash string, _ *tm.Payload) bool { return older[hash] != nil })
-		c.backups["C"] = backup{"", newer}
-	})
-	c.wantNoOtherAnswersAfterRestore("C", path, [][3]string{
-		{"eth_getLogs", fmt.Sprintf(`[{"fromBlock":"0x0","toBlock":"0x%x"}]`, block), "result.#"},
-		{"eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, block), fmt.Sprintf(`result.#(transactionHash=="%v").logs.#`, tx)},
-	})
 }

@@ -36,6 +36,17 @@ func (n *network) inNewNetwork(party string) *Node {
 	return x
 }
 
+// newKeyInOldNetwork returns a network from before the tags. D claims an earlier release, so A still takes payloads without tags. C
+// has joined with a new key, and does not.
+func newKeyInOldNetwork(t *testing.T) (n *network, a, c, d *Node) {
+	n = newNetwork(t, "A", "C", "D")
+	a, d = n.running("A"), n.running("D")
+	n.private(a, 0, nil, box, "D")
+	n.commit(a, d)
+	n.upgrade().edit("D", func(m *fakeManager) { m.version = wire.Version3 }, a, d)
+	return n, a, n.withNewKey("C", "C", true), d
+}
+
 // withNewKey starts a party whose file of a new key names some key.
 func (n *network) withNewKey(party, named string, excludesEarlier bool) *Node {
 	x := n.node(party, n.TempDir())
@@ -327,16 +338,10 @@ func TestNewKeyReplacesADepartedParty(t *testing.T) {
 	n.wantValue(contract, 0, 43, a, c)
 }
 
-// The network is from before the tags, and D claims an earlier release, so A still takes payloads without tags. C does not. D then
-// gives A a reason to send such a payload for the group of A and C.
+// D gives A a reason to send a payload without a tag for the group of A and C.
 func TestOutsiderCannotSplitAGroupWithANodeThatTakesOnlyTags(t *testing.T) {
 	t.Parallel()
-	n := newNetwork(t, "A", "C", "D")
-	a, d := n.running("A"), n.running("D")
-	n.private(a, 0, nil, box, "D")
-	n.commit(a, d)
-	n.upgrade().edit("D", func(m *fakeManager) { m.version = wire.Version3 }, a, d)
-	c := n.withNewKey("C", "C", true)
+	n, a, c, d := newKeyInOldNetwork(t)
 	n.force(d, 1, wire.Transaction{Data: box, Parties: []string{"A", "C", "D"}})
 	n.commit(a, c, d)
 
@@ -375,7 +380,7 @@ func TestNodeDeclaresTheEndOfPayloadsWithoutTagsBeforeItComes(t *testing.T) {
 
 // Nobody cheats. A fills a creation for C before the upgrade, and its application sends it afterwards. A still takes payloads
 // without tags, as it has a group with a member that has left.
-func TestRepairMendsAGroupThatAnOldFilledTransactionHasSplit(t *testing.T) {
+func TestRepairFixesAGroupThatAnOldFilledTransactionHasSplit(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, abc...)
 	a, c := n.running("A"), n.node("C", t.TempDir())
@@ -403,12 +408,7 @@ func TestRepairMendsAGroupThatAnOldFilledTransactionHasSplit(t *testing.T) {
 // C has a new key. D gives A a contract of A, C and D without a tag, and proposes to leave it. Nobody approves that.
 func TestOutsidersProposalIsNoPastOfAGroup(t *testing.T) {
 	t.Parallel()
-	n := newNetwork(t, "A", "C", "D")
-	a, d := n.running("A"), n.running("D")
-	n.private(a, 0, nil, box, "D")
-	n.commit(a, d)
-	n.upgrade().edit("D", func(m *fakeManager) { m.version = wire.Version3 }, a, d)
-	c := n.withNewKey("C", "C", true)
+	n, a, c, d := newKeyInOldNetwork(t)
 	acd := []string{"A", "C", "D"}
 	_, planted := n.force(d, 1, wire.Transaction{Data: box, Parties: acd})
 	n.commit(a, c, d)

@@ -26,7 +26,7 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 		err = a.judgeGroup(scope.Parties, block)
 	}
 	if err == nil && scope.ChainIDOf != nil {
-		err = a.judgeChainID(scope.ChainIDOf)
+		err = a.judgeHeldChanges(scope.ChainIDOf, math.MaxUint64)
 	}
 	for i := 1; err == nil && i < len(scope.Eras); i++ {
 		err = a.judgeFormer(scope.Eras[i].Group, min(block, scope.Eras[i-1].After))
@@ -150,11 +150,12 @@ func (a *Agreement) judgeGroup(parties []string, block uint64) error {
 	return nil
 }
 
-// judgeChainID refuses while a group is held before one of its changes, as that may give it another chain id. Without
-// parties it does so for any group.
-func (a *Agreement) judgeChainID(parties []string) error {
+// judgeHeldChanges refuses while a group is held from a block or earlier, and before one of its changes of parties. That change may
+// move its contracts or its chain id. Without parties it does so for any group.
+func (a *Agreement) judgeHeldChanges(parties []string, block uint64) error {
 	for _, h := range a.holds {
-		if (len(parties) == 0 || slices.Equal(h.Parties, parties)) && a.Registry.NextChange(h.Parties, h.At-1) != math.MaxUint64 {
+		isMeant := h.Covers(block) && (len(parties) == 0 || slices.Equal(h.Parties, parties))
+		if isMeant && a.Registry.NextChange(h.Parties, h.At-1) != math.MaxUint64 {
 			return a.ErrHeld(h)
 		}
 	}
@@ -195,20 +196,25 @@ func (a *Agreement) judgeFormer(group common.Hash, until uint64) error {
 	return nil
 }
 
-// judgeFormerGroups judges each group that has had a contract up to a block, if the guard has stopped any group.
+// judgeFormerGroups judges the group that had a contract after a block. If the guard has stopped any group, it judges the earlier
+// ones too. A group that has given a contract away has still had it for the transactions of that block.
 func (a *Agreement) judgeFormerGroups(contract common.Address, block uint64) error {
-	for until := block; len(a.differing) > 0 && until > 0; {
-		then, err := statedb.NewState(a.Store.Db, until).Account(contract)
-		if then == nil || err != nil {
-			return err
-		}
-		_, since, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.AccountKey, contract[:]), until)
-		if err = cmp.Or(err, a.judgeFormer(then.Parties, until)); err != nil {
-			return err
-		}
-		until = since - 1
+	if len(a.holds)+len(a.differing) == 0 {
+		return nil
 	}
-	return nil
+	for at, until := block, block; ; {
+		then, err := statedb.NewState(a.Store.Db, at).Account(contract)
+		if err == nil && then == nil && at == block { // a held group may have had it, and have given it away
+			return a.judgeHeldChanges(nil, block)
+		} else if then == nil || err != nil {
+			return err
+		}
+		_, since, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.AccountKey, contract[:]), at)
+		if err = cmp.Or(err, a.judgeFormer(then.Parties, until)); err != nil || len(a.differing) == 0 || since == 0 {
+			return err
+		}
+		at, until = since-1, since
+	}
 }
 
 func (a *Agreement) judgeDigests(contract common.Address) error {

@@ -1,0 +1,158 @@
+package private
+
+import (
+	"github.com/ethereum/go-ethereum/core/vm"
+
+	"bytes"
+	"fmt"
+	"maps"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// C leaves, and returns together with D. After a restore it has the payloads since its return, and lacks some older ones.
+func TestReturnedPartyKeepsItsOldAnswers(t *testing.T) {
+	t.Parallel()
+	for _, hasCreation := range []bool{true, false} {
+		t.Run(fmt.Sprint("has the creation: ", hasCreation), func(t *testing.T) {
+			t.Parallel()
+			c := newConsortium(newNetwork(t, allParties...).upgrade(), 0)
+			c.awaitTagsOnly(c.all()...)
+			a := c.nodes["A"]
+			_, contract := c.private(a, 0, nil, box, abc...)
+			c.commit(c.all()...)
+			var kept, older map[string]*tm.Payload
+			if hasCreation {
+				c.backUp("C")
+				c.edit("C", func(m *fakeManager) { kept = maps.Clone(m.payloads) })
+			}
+			unannounced := c.stored("A", &contract, write(0, 4))
+			c.publish(unannounced)
+			c.commit(c.all()...)
+			c.set(a, 0, contract, 0, 42, abc...)
+			block := c.commit(c.all()...)
+			c.change(c.nodes, "A", removing("C", contract))
+			c.commit(c.all()...)
+			c.edit("C", func(m *fakeManager) { older = maps.Clone(m.payloads) })
+			c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Add: []string{"C", "D"}})
+			c.commit(c.all()...)
+			c.edit("C", func(m *fakeManager) {
+				newer := maps.Clone(m.payloads)
+				maps.DeleteFunc(newer, func(hash string, _ *tm.Payload) bool { return older[hash] != nil && kept[hash] == nil })
+				c.backups["C"] = backup{c.backups["C"].store, newer}
+			})
+			c.wantNoOtherAnswersAfterRestore("C", "/", [][3]string{
+				{"eth_getStorageAt", fmt.Sprintf(`["%v","0x0","0x%x"]`, contract, block), "result"},
+				{"eth_call", fmt.Sprintf(`[{"to":"%v"},"0x%x"]`, contract, block), "result"},
+				{"eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, unannounced.Hash()), "result.status"},
+			})
+		})
+	}
+}
+
+// The contract logs in the very block in which its parties change. The guard stops the former group for that block.
+func TestGuardCoversTheBlockOfAChange(t *testing.T) {
+	t.Parallel()
+	c, contract, _, _ := logger(t, abd)
+	a := c.nodes["A"]
+	c.private(a, 0, nil, box, "B") // opens the later group, so that the next record is the change
+	c.commit(c.all()...)
+	change, _ := c.propose(a, removing("D", contract))
+	c.commit(c.all()...)
+	c.vote(c.nodes["B"], 0, change, statedb.ExtensionVote(true))
+	c.vote(c.nodes["D"], 0, change, statedb.ExtensionVote(true))
+	call := &wire.Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], To: &contract, Data: []byte{20, 20}, Gas: 5_000_000}
+	marker, err := a.deliverNow(c.Context(), call, "", abd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.mining.Lock()
+	c.chain.Commit()
+	tx := c.public(0, &wire.MarkerAddress, marker).Hash()
+	c.mining.Unlock()
+	c.untilChange(a, change, ledger.ChangeDone)
+	c.commit(c.all()...)
+	query := fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0","toBlock":"latest"}]`, contract)
+	first := c.portOf(c.nodes["B"])("eth_getLogs", query)
+	if len(first.Get("result").Array()) != 2 {
+		t.Fatal("the scene is wrong:", first.Raw, c.receipt(a, tx))
+	}
+	b := c.stopByShorterCall(tx, []byte{20, 20})
+	if now := c.portOf(b)("eth_getLogs", query); now.Get("result").Exists() && now.Get("result.#.data").Raw != first.Get("result.#.data").Raw {
+		t.Errorf("the logs had the data %s, and now have %s", first.Get("result.#.data").Raw, now.Get("result.#.data").Raw)
+	}
+}
+
+// logger starts a new network of four members. Some have a contract that has logged the size of one call's data.
+func logger(t *testing.T, parties []string) (c *consortium, contract common.Address, tx common.Hash, block uint64) {
+	c = newConsortium(newNetwork(t, allParties...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	_, contract = c.private(c.nodes["A"], 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), parties...)
+	c.commit(c.all()...)
+	tx, _ = c.private(c.nodes["A"], 0, &contract, []byte{19, 19}, parties...)
+	return c, contract, tx, c.commit(c.all()...)
+}
+
+// The guard stops the group that had the contract when it logged. The contract has other parties by now.
+func TestGuardCoversTheLogsOfAFormerGroup(t *testing.T) {
+	t.Parallel()
+	c, contract, tx, _ := logger(t, abd)
+	c.change(c.nodes, "A", removing("D", contract))
+	c.commit(c.all()...)
+	query := fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0","toBlock":"latest"}]`, contract)
+	first := c.portOf(c.nodes["B"])("eth_getLogs", query).Get("result.0.data").Str
+	b := c.stopByShorterCall(tx, []byte{19, 19})
+	if now := c.portOf(b)("eth_getLogs", query); now.Get("result").Exists() && now.Get("result.0.data").Str != first {
+		t.Errorf("the log had the data %s, and the answer is now %s", first, now.Raw)
+	}
+}
+
+// C leaves, and returns together with D. After a restore it has the payloads since its return, and not yet the older ones.
+func TestGroupURLWaitsForAnEarlierGroupThatIsPaused(t *testing.T) {
+	t.Parallel()
+	c, contract, tx, block := logger(t, abc)
+	path := c.groupAt(c.nodes["A"], abc).Path()
+	c.change(c.nodes, "A", removing("C", contract))
+	c.commit(c.all()...)
+	var older map[string]*tm.Payload
+	c.edit("C", func(m *fakeManager) { older = maps.Clone(m.payloads) })
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Add: []string{"C", "D"}})
+	c.commit(c.all()...)
+	c.edit("C", func(m *fakeManager) {
+		newer := maps.Clone(m.payloads)
+		maps.DeleteFunc(newer, func(hash string, _ *tm.Payload) bool { return older[hash] != nil })
+		c.backups["C"] = backup{"", newer}
+	})
+	c.wantNoOtherAnswersAfterRestore("C", path, [][3]string{
+		{"eth_getLogs", fmt.Sprintf(`[{"fromBlock":"0x0","toBlock":"0x%x"}]`, block), "result.#"},
+		{"eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, block), fmt.Sprintf(`result.#(transactionHash=="%v").logs.#`, tx)},
+	})
+}
+
+// stopByShorterCall damages the data of a call in B's payloads, and returns B after the rebuild in which its guard has noticed that.
+func (c *consortium) stopByShorterCall(tx common.Hash, data []byte) *Node {
+	c.Helper()
+	c.edit("B", func(m *fakeManager) {
+		m.payloads, m.isCutOff = maps.Clone(m.payloads), true
+		for hash, payload := range m.payloads {
+			if call := wire.Decode(payload.Payload); call != nil && bytes.Equal(call.Data, data) {
+				damaged := *payload
+				call.Data = data[1:]
+				damaged.Payload, _ = call.Encode()
+				m.payloads[hash] = &damaged
+			}
+		}
+	})
+	b := c.rebuild("B")
+	c.commit(b)
+	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx)); answer.Get("error.data.reason").Str != "stopped" {
+		c.Fatal("the scene is wrong:", answer.Raw)
+	}
+	return b
+}
