@@ -48,6 +48,8 @@ from quorumkit.util.tasks import until
 _APPROVAL_WAIT = 10.0  # seconds in which a node whose new key is approved gets in sync
 _NEWS_WAIT, _RETRY_DELAY = 20.0, 1.0  # seconds in which the other members learn of a new TM key
 _FORGOTTEN_AFTER = 24 * 3600.0  # seconds
+_REJOINS, _REJOIN_WAIT = ("waiting", "syncing"), 30.0  # seconds
+"""States that a node has for a moment when its peer restarts, as after that peer's own change of keys."""
 _RESCUED = 99
 """Percent of a stolen account's ether that is moved at once. The rest pays for its votes."""
 
@@ -117,6 +119,13 @@ async def check_rotation(
             notify(f"this run only finishes the change that began on {day}; then --again creates a newer key")
         return
     overview = await load_validators(nodes, blocks=WITNESSED)
+    if overview.states[name] in _REJOINS:
+        notify(f"{label} is {overview.states[name]}; waiting up to {_REJOIN_WAIT:g} s until it runs")
+        await nodes.until(
+            lambda statuses: not any(each.name == name and each.state in _REJOINS for each in statuses),
+            timeout=_REJOIN_WAIT,
+        )
+        overview = await load_validators(nodes, blocks=WITNESSED)
     if overview.states[name] != "running":
         hint = "repeat the command when `quorumkit status` shows that it is"
         raise NodeError(f"{label} is {overview.states[name]}, and must be running", hint=hint)

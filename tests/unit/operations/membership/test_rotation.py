@@ -98,6 +98,17 @@ def test_validator_key_takes_one_vote(create):
     assert (world.keys.rotation, world.decisions("node1")) == (None, {})
 
 
+def test_change_waits_for_a_node_that_syncs_for_a_moment(create, monkeypatch):
+    world, load, states = create(), rotation.load_validators, ["syncing"]
+
+    async def syncs_once(*arguments, **options):
+        overview = await load(*arguments, **options)
+        return replace(overview, states={**overview.states, "node2": states.pop()}) if states else overview
+
+    monkeypatch.setattr(rotation, "load_validators", syncs_once)
+    assert "node2 is syncing; waiting" in world.run("node2", "keys rotate --key validator", code=3)
+
+
 def test_votes_offers_to_continue_a_change_only_while_no_vote_on_it_is_open(create):
     world = create()
     world.run("node2", "keys rotate --key account", code=3)
