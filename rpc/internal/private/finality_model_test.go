@@ -231,7 +231,12 @@ func (c *consortium) voteToVoid() {
 func (c *consortium) record(answer any, question ...any) {
 	key, text := fmt.Sprintln(question...), fmt.Sprintf("%+v", answer)
 	if before, wasAsked := c.answers[key]; wasAsked && before != text {
-		c.changed = append(c.changed, fmt.Sprintf("%swas %s\n is %s", key, before, text))
+		same := 0
+		for same < min(len(before), len(text)) && before[same] == text[same] {
+			same++
+		}
+		from := max(0, same-100) // a block is too long to compare by eye
+		c.changed = append(c.changed, fmt.Sprintf("%swas %.400s\n is %.400s", key, before[from:], text[from:]))
 	}
 	if c.answers[key] = text; c.askedAt[key] == 0 {
 		c.askedAt[key], _ = c.chain.Client().BlockNumber(c.Context())

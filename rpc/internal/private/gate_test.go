@@ -13,7 +13,6 @@ import (
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/geth"
-	"quorumkit.invalid/rpc/internal/history"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
@@ -135,14 +134,19 @@ var refusals = map[string][]need{
 
 type served struct {
 	private.Scene
-	past    history.Gate
+	api     *privateapi.API
 	tableAt func(path string) *methods.Table
 }
 
 func init() {
-	private.OpenPort = func(t *testing.T, x *private.Node, socket, path string) private.Port {
+	private.OpenURLs = func(t *testing.T, x *private.Node, socket string, waits bool) func(path string) private.Port {
 		s := serveScene(t, private.Scene{Node: x, Geth: socket})
-		return func(method, params string) gjson.Result { return s.answer(path, method, params) }
+		if !waits {
+			s.api.Patience = 0
+		}
+		return func(path string) private.Port {
+			return func(method, params string) gjson.Result { return s.answer(path, method, params) }
+		}
 	}
 }
 
@@ -204,7 +208,7 @@ func TestEveryPrivateMethodPassesTheGate(t *testing.T) {
 				}
 			}
 			// The history from before a migration passes the same gate; see also the tests of the package history.
-			err := s.past.EnterPast(t.Context(), s.Block.NumberU64(), []common.Address{s.Contract}, false)
+			err := s.api.EnterPast(t.Context(), s.Block.NumberU64(), []common.Address{s.Contract}, false)
 			if (err != nil) != slices.Contains(refusals[state], results) {
 				t.Errorf("the private history: %v", err)
 			}

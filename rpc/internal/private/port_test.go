@@ -27,8 +27,10 @@ import (
 // A Port answers JSON-RPC requests at a URL of a node.
 type Port func(method, params string) gjson.Result
 
-// OpenPort is set by gate_test.go, as this package cannot import privateapi.
-var OpenPort func(t *testing.T, x *Node, geth, path string) Port
+// OpenURLs is set by gate_test.go, as this package cannot import privateapi. Unless its ports wait, they refuse at once.
+var OpenURLs func(t *testing.T, x *Node, geth string, waits bool) func(path string) Port
+
+func OpenPort(t *testing.T, x *Node, geth, path string) Port { return OpenURLs(t, x, geth, true)(path) }
 
 func (n *network) portOf(x *Node) Port { return OpenPort(n.T, x, n.geth, "/") }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -31,6 +32,8 @@ type API struct {
 	AllowUnprotected bool
 	// CallbackHosts are the hosts that eth_sendTransactionAsync may call, each with or without a port.
 	CallbackHosts []string
+	// Patience is how long a request waits for the private transactions of a block.
+	Patience time.Duration
 
 	executor
 	gate      *ledger.Gate
@@ -51,6 +54,7 @@ const cacheSize = 10_000
 
 func newAPI(x executor, guarded ledger.Guarded, client *geth.Client, box *outbox.Outbox) *API {
 	api := &API{
+		Patience:  2 * time.Second,
 		outbox:    box,
 		executor:  x,
 		geth:      client,

@@ -104,6 +104,10 @@ func (x *fakeExecutor) Moved() <-chan struct{} {
 	return moved
 }
 
+func (x *fakeExecutor) Announced(context.Context, common.Hash) (*wire.Transaction, error) {
+	return nil, nil
+}
+
 func (x *fakeExecutor) IsNoParty() bool { return false }
 func (x *fakeExecutor) FinalGroupOf(common.Address, uint64) (common.Hash, error) {
 	return common.Hash{}, nil
@@ -306,7 +310,6 @@ func servingPrivate(t *testing.T) (*rpctest.FakeGeth, *fakeExecutor, *httptest.S
 		}
 		return ""
 	}
-	executionTimeout = 20 * time.Millisecond
 	x := &fakeExecutor{block: 9, refused: map[uint64]error{}, blocks: make(chan statedb.Block, 9)}
 	return fake, x, serve(t, fake, x)
 }
@@ -317,11 +320,14 @@ type fakeNode interface {
 }
 
 // serve starts a server with the private methods of an executor.
-func serve(t *testing.T, fake *rpctest.FakeGeth, x fakeNode) *httptest.Server {
-	return rpctest.Serve(t, configFor(t, fake, x))
+func serve(t *testing.T, fake *rpctest.FakeGeth, x fakeNode, changes ...func(*API)) *httptest.Server {
+	return rpctest.Serve(t, configFor(t, fake, x, changes...))
 }
 
-func configFor(t *testing.T, fake *rpctest.FakeGeth, x fakeNode) server.Config {
+// patience is short, as most requests that wait here are to be refused.
+const patience = 20 * time.Millisecond
+
+func configFor(t *testing.T, fake *rpctest.FakeGeth, x fakeNode, changes ...func(*API)) server.Config {
 	client := geth.NewClient(fake.Path)
 	table := methods.NewTable(client, true)
 	box, err := outbox.Open(client, outbox.Settings{Directory: t.TempDir()})
@@ -330,7 +336,10 @@ func configFor(t *testing.T, fake *rpctest.FakeGeth, x fakeNode) server.Config {
 	}
 	box.Register(table)
 	api := newAPI(x, x, client, box)
-	api.FreeGas = true
+	api.FreeGas, api.Patience = true, patience
+	for _, change := range changes {
+		change(api)
+	}
 	api.Register(table)
 	config := rpctest.Config(table)
 	config.Table = func(path string) *methods.Table { return TableAt(path, table, api) }

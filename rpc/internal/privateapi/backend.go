@@ -32,6 +32,7 @@ type directory interface {
 	Contract(a common.Address) (parties []string, isPrivate bool)
 	Marker(alias common.Hash) (common.Hash, bool)
 	Payload(ctx context.Context, hash []byte) (*wire.Transaction, error)
+	Announced(ctx context.Context, tx common.Hash) (*wire.Transaction, error)
 	ChainConfig() *params.ChainConfig
 	MaxGas(ctx context.Context) (uint64, error)
 }

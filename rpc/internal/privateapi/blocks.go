@@ -2,7 +2,6 @@ package privateapi
 
 import (
 	"context"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -12,9 +11,6 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 )
-
-// executionTimeout is how long a request waits for the private transactions of a block.
-var executionTimeout = 2 * time.Second
 
 // lists is the scope of a request that reads no results, only which contracts, groups and changes the node has.
 var lists ledger.Scope
@@ -28,7 +24,7 @@ func (api *API) enter(ctx context.Context, block *rpc.BlockNumberOrHash, scope l
 	if err != nil {
 		return nil, err
 	}
-	return api.gate.Enter(ctx, number, scope, executionTimeout)
+	return api.gate.Enter(ctx, number, scope, api.Patience)
 }
 
 // passPublic leaves a request to geth if the gate has found it public.

@@ -92,7 +92,7 @@ func (api *API) filterChanges(req *jsonrpc.Request) (methods.Handler, error) {
 		logs, err := filter.cursor.advance(ctx, head)
 		// A client that names a private contract learns why its logs are missing.
 		if named := filter.cursor.query.Addresses; err == nil && len(logs) == 0 && len(named) > 0 {
-			err = unlessPublic(api.gate.Enter(ctx, head, addresses(named...), executionTimeout))
+			err = unlessPublic(api.gate.Enter(ctx, head, addresses(named...), api.Patience))
 		}
 		return logs, err
 	}, nil

@@ -32,7 +32,7 @@ func (u *privateURL) group(ctx context.Context) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
-	g, err := u.latestGroup(ctx, executionTimeout)
+	g, err := u.latestGroup(ctx, u.api.Patience)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (api *API) privateGroup(req *jsonrpc.Request) (methods.Handler, error) {
 		if _, err := api.enter(ctx, nil, lists); err != nil {
 			return nil, err
 		}
-		g, err := (&privateURL{api: api, listed: wire.OrEmpty(recipients)}).latestGroup(ctx, executionTimeout)
+		g, err := (&privateURL{api: api, listed: wire.OrEmpty(recipients)}).latestGroup(ctx, api.Patience)
 		if err != nil {
 			return nil, err
 		}

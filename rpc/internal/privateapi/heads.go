@@ -56,7 +56,7 @@ func (u *privateURL) head(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if _, err = u.enter(ctx, latest, executionTimeout); hasNotRun(err) {
+	if _, err = u.enter(ctx, latest, u.api.Patience); hasNotRun(err) {
 		latest = min(latest, u.api.Block())
 		_, err = u.enter(ctx, latest, 0)
 	}

@@ -93,7 +93,7 @@ func TestNewHeadWaitsForItsPrivateEvents(t *testing.T) {
 	ws := rpctest.Dial(t, port.URL+groupPath)
 	ws.Send(rpctest.Request(1, "eth_subscribe", `["newHeads"]`))
 	fake.Notify(gjson.Parse(blockWith("0xa", nil)).Value())
-	time.AfterFunc(5*executionTimeout, func() { x.run(10) })
+	time.AfterFunc(5*patience, func() { x.run(10) })
 	text, want := ws.Read(), bloomOf(x.logs)
 	if x.Block() != 10 || gjson.Get(text, "params.result.logsBloom").Str != hexutil.Encode(want[:]) {
 		t.Error(x.Block(), text)

@@ -45,7 +45,7 @@ func (api *API) mergedLogs(ctx context.Context, req *jsonrpc.Request, query *fil
 		return nil, methods.ErrPass
 	}
 	limit := api.geth.MaxLogs
-	private, err := api.privateLogs(ctx, query, from, to, limit, executionTimeout)
+	private, err := api.privateLogs(ctx, query, from, to, limit, api.Patience)
 	if err != nil {
 		return nil, advisePublic(ctx, err)
 	}
@@ -98,13 +98,13 @@ func (api *API) numberPublicLogs(ctx context.Context, logs []json.RawMessage) er
 		return nil
 	}
 	last := blockOf(logs[len(logs)-1])
-	if _, err := api.gate.Enter(ctx, last, lists, executionTimeout); err != nil {
+	if _, err := api.gate.Enter(ctx, last, lists, api.Patience); err != nil {
 		return err
 	}
 	if chain, err := viewedChain(ctx); err != nil || !chain.IsOrdered(last) {
 		return err
 	}
-	view, err := u.enter(ctx, last, executionTimeout)
+	view, err := u.enter(ctx, last, api.Patience)
 	for i := 0; i < len(logs) && err == nil; i++ {
 		var place struct{ TransactionIndex, LogIndex hexutil.Uint }
 		json.Unmarshal(logs[i], &place) // geth wrote it
@@ -213,7 +213,7 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 	}
 	// Wait for the executor, so that the logs are in the order of the chain, unless it is known to be behind.
 	if c.nextPublic <= min(head, c.api.Block()+1) && c.nextPrivate == c.nextPublic {
-		c.api.gate.Enter(ctx, head, lists, executionTimeout)
+		c.api.gate.Enter(ctx, head, lists, c.api.Patience)
 	}
 	if c.ordering != nil {
 		return c.advanceInOrder(ctx, head)

@@ -49,7 +49,7 @@ func (o *ordering) finish(ctx context.Context, req *jsonrpc.Request, response []
 	switch req.Method {
 	case "eth_getLogs", "eth_getFilterLogs":
 		change = func(ctx context.Context, list gjson.Result) (any, error) {
-			logs, err := o.number(ctx, list.Array(), executionTimeout)
+			logs, err := o.number(ctx, list.Array(), o.api.Patience)
 			return jsonrpc.List(logs), err
 		}
 	case "eth_getBlockReceipts":
@@ -155,7 +155,7 @@ func (o *ordering) numberReceipts(ctx context.Context, receipts ...gjson.Result)
 	}
 	var numbered []json.RawMessage
 	if len(logs) > 0 {
-		if numbered, err = o.number(ctx, logs, executionTimeout); err != nil {
+		if numbered, err = o.number(ctx, logs, o.api.Patience); err != nil {
 			return nil, err
 		}
 	}

@@ -133,7 +133,7 @@ func (api *API) namesAll(ctx context.Context, p *parties, keys []string) (bool, 
 
 // privateFor returns the value of privateFor with which this node sends to these parties.
 func (api *API) privateFor(ctx context.Context, keys []string) string {
-	ctx, cancel := context.WithTimeout(ctx, executionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, api.Patience)
 	defer cancel()
 	implied, _ := api.PartiesOfNew(ctx, "", nil) // if this fails, the list has this node too, which is valid
 	names := api.Names(without(keys, implied)...)

@@ -79,7 +79,7 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wir
 				return nil, nil, err
 			}
 		}
-		if view, err = api.gate.Enter(ctx, block, scope, executionTimeout); err != nil {
+		if view, err = api.gate.Enter(ctx, block, scope, api.Patience); err != nil {
 			return nil, nil, err
 		}
 	}

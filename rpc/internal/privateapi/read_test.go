@@ -65,7 +65,7 @@ func TestNewPrivateContractsAreAwaited(t *testing.T) {
 	if response := rpctest.Call(t, port, "eth_getCode", fmt.Sprintf(`["%v"]`, contract)); !strings.Contains(response, "up to block 8 of 9") {
 		t.Error("an unknown address while blocks are to run:", response)
 	}
-	executionTimeout = rpctest.Patience
+	port = serve(t, fake, x, func(api *API) { api.Patience = rpctest.Patience })
 	others := fake.Results
 	fake.Results = func(method, params string) string {
 		if method == "eth_blockNumber" {

@@ -107,7 +107,7 @@ func (api *API) blockReceipts(ctx context.Context, list gjson.Result) (_ any, er
 	all := list.Array()
 	var own groupView
 	if u := urlOf(ctx); u != nil && len(all) > 0 {
-		if own, err = u.enter(ctx, blockOf(json.RawMessage(all[0].Raw)), executionTimeout); err != nil {
+		if own, err = u.enter(ctx, blockOf(json.RawMessage(all[0].Raw)), api.Patience); err != nil {
 			return nil, err
 		}
 	}

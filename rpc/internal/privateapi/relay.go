@@ -159,7 +159,7 @@ func (api *API) pendingNonce(ctx context.Context, g *group, account common.Addre
 	if marker != nil {
 		block = max(block, uint64(*marker.BlockNumber))
 	}
-	view, err := api.gate.Enter(ctx, block, g.nonces(), executionTimeout)
+	view, err := api.gate.Enter(ctx, block, g.nonces(), api.Patience)
 	if err != nil {
 		return 0, err
 	}

@@ -45,7 +45,7 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
 	if err := api.geth.Call(ctx, &pending, "eth_getTransactionByHash", hash); err != nil || pending != nil {
 		return err
 	}
-	return enter(executionTimeout)
+	return enter(api.Patience)
 }
 
 // payloadWith returns the payload with a hash. It returns nil only if the gate confirms that it is not missing.
@@ -63,9 +63,9 @@ func (api *API) payloadWith(ctx context.Context, hash []byte, enter func() error
 func (api *API) enterFor(ctx context.Context, tx json.RawMessage) (err error) {
 	hash, block := common.HexToHash(gjson.GetBytes(tx, "hash").Str), blockOf(tx)
 	if u := urlOf(ctx); u != nil {
-		_, err = u.enter(ctx, block, executionTimeout)
+		_, err = u.enter(ctx, block, api.Patience)
 	} else {
-		_, err = api.gate.Enter(ctx, block, ledger.Scope{Transaction: &hash}, executionTimeout)
+		_, err = api.gate.Enter(ctx, block, ledger.Scope{Transaction: &hash}, api.Patience)
 	}
 	return err
 }
@@ -203,7 +203,7 @@ func (api *API) privateTransaction(req *jsonrpc.Request) (methods.Handler, error
 			return nil, nil
 		}
 		hash = common.HexToHash(gjson.GetBytes(public, "hash").Str)
-		view, err := api.gate.Enter(ctx, blockOf(public), ledger.Scope{Transaction: &hash}, executionTimeout)
+		view, err := api.gate.Enter(ctx, blockOf(public), ledger.Scope{Transaction: &hash}, api.Patience)
 		if err != nil {
 			return nil, err
 		}

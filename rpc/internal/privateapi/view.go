@@ -88,7 +88,7 @@ func (c groupCall) hash() common.Hash {
 // callsIn returns the private logs that the URL lists for a block, and the transactions that may be the group's. It fails unless the node has all
 // the group's events of that block.
 func (u *privateURL) callsIn(ctx context.Context, block uint64) (logs []*types.Log, calls []groupCall, err error) {
-	view, err := u.enter(ctx, block, executionTimeout)
+	view, err := u.enter(ctx, block, u.api.Patience)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -98,7 +98,7 @@ func (u *privateURL) callsIn(ctx context.Context, block uint64) (logs []*types.L
 	}
 	results = results.On(view.chain)
 	for _, receipt := range results.Receipts {
-		if signed := receipt.SignedFor(view.chain.ID); signed != nil || len(receipt.Signed) == 0 {
+		if signed := receipt.SignedFor(view.chain.ID); signed != nil || len(receipt.Signed) == 0 && !ledger.IsRejected(receipt) {
 			calls = append(calls, groupCall{receipt, signed, view})
 		}
 	}
@@ -140,7 +140,10 @@ func (u *privateURL) describeStored(ctx context.Context, call groupCall, tx json
 	if !isOwn {
 		return nil, false, nil
 	}
-	payload, err := u.api.Payload(ctx, common.FromHex(gjson.GetBytes(tx, "input").Str))
+	payload, err := u.api.Announced(ctx, call.Transaction) // the node need not have the stored payload too
+	if payload == nil && err == nil {
+		payload, err = u.api.Payload(ctx, common.FromHex(gjson.GetBytes(tx, "input").Str))
+	}
 	if payload == nil {
 		return nil, false, err
 	}

@@ -78,7 +78,7 @@ func (api *API) showBlock(ctx context.Context, block gjson.Result) (any, error) 
 		if may, err := api.mayHavePrivate(ctx, number); !may || err != nil {
 			return nil, err
 		}
-		view, err = enter(executionTimeout)
+		view, err = enter(api.Patience)
 	}
 	var results statedb.Block
 	if err == nil {

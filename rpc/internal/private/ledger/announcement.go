@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"context"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -29,6 +30,15 @@ func (r *blockRun) noteAnnouncement(c *statedb.Candidate) error {
 		r.State.Changes[string(statedb.Key(statedb.AnnouncedKey, name))], r.IsRelevant = c.Tx.Data(), true
 	}
 	return err
+}
+
+// Announced returns the payload with which a transaction from /storeraw has run, or nil if it has no announcement.
+func (r *Reader) Announced(ctx context.Context, tx common.Hash) (*wire.Transaction, error) {
+	data, err := statedb.ReadAt(r.Store.Db, statedb.Key(statedb.AnnouncedKey, AnnouncedName(tx)), r.Block())
+	if len(data) == 0 {
+		return nil, err
+	}
+	return r.Payload(ctx, data[wire.AnnouncedBytes:wire.TaggedBytes])
 }
 
 // runStored runs a transaction that may be its own marker.

@@ -109,6 +109,11 @@ const (
 	ReasonMismatch = "the payload is not valid for this sender and nonce: sign the transaction as eth_fillTransaction returns it"
 )
 
+// IsRejected reports whether a transaction has failed for one of these reasons. The node then need not have its payload.
+func IsRejected(receipt *wire.Receipt) bool {
+	return slices.Contains([]string{ReasonVoided, ReasonClosed, reasonUntagged, ReasonMismatch}, receipt.Reason)
+}
+
 // runTagged runs a transaction that the chain shows to be a group's.
 func (r *blockRun) runTagged(c *statedb.Candidate, k wire.TagKey, name []byte, payload *tm.Payload) error {
 	if k.IsClosedAt(r.block.Number()) {

@@ -105,23 +105,23 @@ func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	defer done()
 	chain := statedb.GroupChain{ID: g.ChainID.Uint64()}
 	tenures, err := state.Tenures(wire.PartiesHash(g.Parties))
-	hasOnlyTags := r.Journal.IsTagsOnly.Load() && !r.Journal.HadUntagged.Load()
+	if err != nil || !r.Registry.Standing(tenures[0].Group).IsFinal() && !r.Journal.IsTagsOnly.Load() {
+		return chain, err
+	}
 	for i, t := range tenures {
 		if i > 0 && t.Until < tenures[i-1].After { // this node was no party in between
 			chain.Eras = append(chain.Eras, statedb.Era{After: t.Until, Group: statedb.NoGroup})
 		}
-		standing := r.Registry.Standing(t.Group)
-		isFinal := standing.IsFinalAfter(t.Until)
-		if isFinal {
-			chain.Eras = append(chain.Eras, statedb.Era{After: max(t.After, standing.FinalAt), Group: t.Group})
-		}
 		// Results without tags name no group, so the blocks that may have some list those of all groups.
-		if !hasOnlyTags && (!isFinal || standing.Cutoff != 0 && standing.FinalAt > t.After) {
+		if untagged, err := untaggedMarkers(state.From, t.Group, t.After, t.Until, 1); len(untagged) > 0 || err != nil {
+			if standing := r.Registry.Standing(t.Group); standing.IsFinalAfter(t.Until) {
+				chain.Eras = append(chain.Eras, statedb.Era{After: standing.FinalAt, Group: t.Group})
+			}
 			return chain, err
 		}
+		chain.Eras = append(chain.Eras, statedb.Era{After: t.After, Group: t.Group})
 	}
-	chain.Eras = append(chain.Eras, statedb.Era{Group: statedb.NoGroup})
-	return chain, err
+	return chain, nil
 }
 
 // LogsBefore returns the number that a chain adds to the indexes of a public transaction's logs.

@@ -1,0 +1,257 @@
+package private
+
+import (
+	"fmt"
+	"maps"
+	"math/big"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// Parties write to their contracts, leave them and return. Then some nodes are restored with a part of their payloads, or run a
+// damaged one. Whatever a node has answered at one of its URLs, it later answers the same or refuses.
+func TestPortKeepsItsAnswers(t *testing.T) {
+	t.Parallel()
+	for offset := range *lives {
+		t.Run(fmt.Sprint("SEED=", seed()+offset), func(t *testing.T) {
+			t.Parallel()
+			l := newPortLife(t, seed()+offset)
+			for range 7 {
+				l.round()
+			}
+
+			l.losePayloads(oneOf(l.consortium, allParties))
+			l.losePayloads(oneOf(l.consortium, []string{"C", "D"})) // they leave most often
+			l.damagePayload(oneOf(l.consortium, allParties))
+			t.Log(len(l.answers), "answers;", l.counts)
+		})
+	}
+}
+
+type portLife struct {
+	*consortium
+	urls      map[string][]string // of the groups that each party has been in
+	publicLog common.Address
+	blocks    []*types.Block // that have calls
+	aliases   map[common.Hash]common.Hash
+}
+
+func newPortLife(t *testing.T, seed uint64) *portLife {
+	n := newNetwork(t, allParties...).upgrade()
+	for party, m := range n.managers {
+		m.name = "node" + party
+	}
+	l := &portLife{consortium: newConsortium(n, seed), urls: map[string][]string{}, aliases: map[common.Hash]common.Hash{}}
+	l.awaitTagsOnly(l.all()...)
+	l.publicLog = crypto.CreateAddress(l.account(1), 0)
+	l.public(1, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0))
+	for range 1 + l.IntN(2) {
+		parties := oneOf(l.consortium, [][]string{ab, abc, abc, abd})
+		_, contract := l.private(l.nodes["A"], 0, nil, box, parties...)
+		l.contracts = append(l.contracts, contract)
+	}
+	l.commit(l.all()...)
+	return l
+}
+
+// anyContract returns a contract, its parties, and one of them.
+func (l *portLife) anyContract() (contract common.Address, parties []string, party string) {
+	contract = oneOf(l.consortium, l.contracts)
+	for _, each := range allParties {
+		if found, err := l.nodes[each].WritableParties(contract); err == nil {
+			parties = found
+		}
+	}
+	return contract, parties, oneOf(l.consortium, parties)
+}
+
+func (l *portLife) round() {
+	first := l.commit(l.all()...)
+	hasSigned := false
+	for range 1 + l.IntN(3) {
+		contract, parties, party := l.anyContract()
+		x, data := l.nodes[party], write(0, 1+l.Uint64N(1000))
+		switch action := l.IntN(10); {
+		case action < 2 && !hasSigned:
+			raw, hash := l.signWith(l.groupAt(x, parties).ChainID, l.nextNonce(x, parties), &contract, data)
+			l.aliases[l.relay(x, raw, parties)], hasSigned = hash, true
+		case action < 4:
+			tx := l.stored(party, &contract, data)
+			if action == 3 { // otherwise the call is not announced, and fails
+				if err := x.DeliverStored(l.Context(), tx, &wire.Transaction{Data: data}, "", parties); err != nil {
+					l.Fatal(err)
+				}
+			}
+			l.publish(tx)
+		case action < 5:
+			l.public(1, &l.publicLog, nil)
+		default:
+			l.private(x, 0, &contract, data, parties...)
+		}
+	}
+	for number := l.commit(l.all()...); number > first; number-- {
+		block, err := l.chain.Client().BlockByNumber(l.Context(), new(big.Int).SetUint64(number))
+		if err != nil {
+			l.Fatal(err)
+		}
+		l.blocks = append(l.blocks, block)
+		for _, party := range allParties {
+			l.observeBlocks(party, true, block)
+		}
+	}
+	if party := oneOf(l.consortium, allParties); l.IntN(3) == 0 {
+		l.backUp(party)
+		l.commit(l.all()...)
+	}
+	l.changeParties()
+}
+
+// changeParties has up to two parties leave a contract or join it. The chain id goes with it, stays behind, or follows the default.
+func (l *portLife) changeParties() {
+	contract, parties, proposer := l.anyContract()
+	yes, no := true, false
+	request := wire.ChangeRequest{Contracts: []common.Address{contract}, KeepChainID: oneOf(l.consortium, []*bool{nil, nil, &yes, &no})}
+	for _, party := range wire.Union([]string{oneOf(l.consortium, allParties), oneOf(l.consortium, []string{"C", "D"})}) {
+		if !slices.Contains(parties, party) {
+			request.Add = append(request.Add, party)
+		} else if party != proposer {
+			request.Remove = append(request.Remove, party)
+		}
+	}
+	if _, err := l.nodes[proposer].PlanChange(l.Context(), request); err == nil {
+		l.change(l.nodes, proposer, request)
+		l.Logf("up to block %d, %v of %q: added %q, removed %q", l.commit(l.all()...), contract, parties, request.Add, request.Remove)
+	}
+}
+
+// losePayloads restores a node, which first gets its newest payloads back, then some of the older ones, and then all.
+func (l *portLife) losePayloads(party string) {
+	l.observe(party, true)
+	var arrivals [][]byte
+	l.edit(party, func(m *fakeManager) { arrivals = slices.Clone(m.arrivals) })
+	l.Log("restoring", party)
+	l.restore(party)
+	newest := l.IntN(len(arrivals) + 1)
+	for _, share := range []int{0, 7, 10} {
+		l.edit(party, func(m *fakeManager) {
+			part := &fakeManager{payloads: map[string]*tm.Payload{}}
+			for i, hash := range arrivals {
+				if payload := l.everHad[party][string(hash)]; payload != nil && (i >= newest || l.IntN(10) < share) {
+					part.payloads[string(hash)] = payload
+				}
+			}
+			part.offerTo(m)
+		})
+		l.settle(party)
+		if share == 10 {
+			l.untilFree(l.nodes[party])
+		}
+		l.observe(party, share == 10)
+	}
+}
+
+// damagePayload changes a write in a node's store, so that the guard stops its group in a rebuild.
+func (l *portLife) damagePayload(party string) {
+	l.observe(party, true)
+	l.edit(party, func(m *fakeManager) {
+		writes := slices.DeleteFunc(slices.Sorted(maps.Keys(m.payloads)), func(hash string) bool {
+			t := wire.Decode(m.payloads[hash].Payload)
+			return t == nil || t.To == nil || !slices.Contains(l.contracts, *t.To) || len(t.Data) != len(write(0, 0))
+		})
+		if len(writes) > 0 {
+			hash := oneOf(l.consortium, writes)
+			damaged, t := *m.payloads[hash], wire.Decode(m.payloads[hash].Payload)
+			t.Data = write(1, 1)
+			damaged.Payload, _ = t.Encode()
+			m.payloads[hash], m.isCutOff = &damaged, true
+			l.counts["damaged"]++
+		}
+	})
+	l.rebuild(party)
+	l.settle(party)
+	l.observe(party, false)
+}
+
+// settle waits until a node has taken in all its payloads.
+func (l *portLife) settle(party string) {
+	x := l.nodes[party]
+	l.until("the node has read its payloads", func() bool {
+		cursor, _ := x.Store.Cursor()
+		l.Lock()
+		defer l.Unlock()
+		return int(*cursor) == len(l.managers[party].arrivals)
+	})
+	l.commit(x)
+}
+
+func (l *portLife) observe(party string, mustAnswer bool) {
+	l.observeBlocks(party, mustAnswer, l.blocks...)
+}
+
+// observeBlocks asks about some blocks at all URLs of a node.
+func (l *portLife) observeBlocks(party string, mustAnswer bool, blocks ...*types.Block) {
+	x := l.nodes[party]
+	urls := OpenURLs(l.T, x, l.geth, false)
+	for _, contract := range l.contracts {
+		if parties, err := x.WritableParties(contract); err == nil && mustAnswer {
+			listed := "/private/node" + strings.Join(parties, ",node")
+			l.urls[party] = wire.Union(l.urls[party], []string{l.groupAt(x, parties).Path(), listed})
+		}
+	}
+	for _, path := range append([]string{"/", "/ordered"}, l.urls[party]...) {
+		port := urls(path)
+		// The URL that names parties shows another chain once their chain id has moved. Both URLs of a group show the same.
+		chain := path
+		if strings.HasPrefix(path, "/private/") {
+			if chain = port("eth_chainId", "[]").Get("result").Str; chain == "" {
+				continue
+			}
+		}
+		for _, block := range blocks {
+			for _, question := range l.questions(path, block) {
+				method, params, _ := strings.Cut(question, " ")
+				answer := port(method, params)
+				reason := answer.Get("error.data.reason").Str
+				if result := answer.Get("result"); result.Value() != nil {
+					if l.record(result.Raw, party, chain, question); len(l.changed) > 0 {
+						l.Fatalf("at %s: %s\n%+v", path, l.changed[0], x.Status())
+					}
+				} else if l.counts["refused"]++; answer.Get("error").Exists() && (reason == "" || mustAnswer && reason != "no_history") {
+					l.Fatalf("%s at %s, %s: %s", party, path, question, answer.Raw)
+				}
+			}
+		}
+	}
+}
+
+func (l *portLife) questions(path string, block *types.Block) (all []string) {
+	ask := func(format string, values ...any) { all = append(all, fmt.Sprintf(format, values...)) }
+	number := block.NumberU64()
+	ask(`eth_getLogs [{"fromBlock":"0x0","toBlock":"0x%x"}]`, number)
+	ask(`eth_getBlockReceipts ["0x%x"]`, number)
+	if strings.HasPrefix(path, "/private/") { // elsewhere a block's bloom admits everything while a group is paused
+		ask(`eth_getBlockByNumber ["0x%x",true]`, number)
+	}
+	for _, contract := range append([]common.Address{l.publicLog}, l.contracts...) {
+		ask(`eth_getLogs [{"fromBlock":"0x0","toBlock":"0x%x","address":"%v"}]`, number, contract)
+		if path == "/" {
+			ask(`eth_getStorageAt ["%v","0x0","0x%x"]`, contract, number)
+		}
+	}
+	for _, tx := range block.Transactions() {
+		ask(`eth_getTransactionReceipt ["%v"]`, tx.Hash())
+		if alias, isSigned := l.aliases[tx.Hash()]; isSigned {
+			ask(`eth_getTransactionReceipt ["%v"]`, alias)
+		}
+	}
+	return all
+}
