@@ -49,6 +49,7 @@ func TestReturnedPartyKeepsItsOldAnswers(t *testing.T) {
 			})
 			c.wantNoOtherAnswersAfterRestore("C", "/", [][3]string{
 				{"eth_getStorageAt", fmt.Sprintf(`["%v","0x0","0x%x"]`, contract, block), "result"},
+				{"eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0"}]`, contract), "result.#"},
 				{"eth_call", fmt.Sprintf(`[{"to":"%v"},"0x%x"]`, contract, block), "result"},
 				{"eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, unannounced.Hash()), "result.status"},
 			})

@@ -13,7 +13,6 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
-	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // A group is the chain that a private URL stands for at the latest block.
@@ -44,27 +43,26 @@ func (u *privateURL) group(ctx context.Context) (*group, error) {
 	return &group{recipients, g.Parties, g.ChainID, g.FirstNonce, find}, nil
 }
 
-// latestGroup returns the URL's group after the last block that has run. It refuses while a change waits that could give the URL's
-// parties another chain id, or could bring back the one that it names.
+// latestGroup returns the URL's group after the last block that has run. It refuses while a change waits that could bring back the
+// chain id that the URL names.
 func (u *privateURL) latestGroup(ctx context.Context, patience time.Duration) (*statedb.Group, error) {
-	g, err := u.findGroup(ctx)
-	scope := ledger.Scope{ChainIDOf: []string{}}
-	if u.listed != nil && err == nil {
-		scope.ChainIDOf = g.Parties
-	} else if u.listed != nil || err == nil {
-		return g, err
-	}
-	if _, err := u.api.gate.Enter(ctx, 0, scope, patience); ledger.ReasonOf(err) == ledger.ReasonHeld {
+	if u.listed != nil {
+		return u.api.groupOf(ctx, u.listed, patience)
+	} else if g, err := u.api.GroupWithChainID(ctx, u.groupID, u.api.Block()); err == nil {
+		return g, nil
+	} else if err := u.api.awaitChainID(ctx, patience); err != nil {
 		return nil, err
 	}
-	return u.findGroup(ctx) // the change may have run meanwhile
+	return u.api.GroupWithChainID(ctx, u.groupID, u.api.Block()) // the change may have run meanwhile
 }
 
-func (u *privateURL) findGroup(ctx context.Context) (*statedb.Group, error) {
-	if u.listed != nil {
-		return u.api.groupOf(ctx, u.listed, u.api.Block())
+// awaitChainID refuses while a change waits that may give some parties another chain id, or any parties if none are given.
+func (api *API) awaitChainID(ctx context.Context, patience time.Duration, parties ...string) error {
+	_, err := api.gate.Enter(ctx, api.Block(), ledger.Scope{Change: ledger.MovingChainID(parties...)}, patience)
+	if ledger.ReasonOf(err) != ledger.ReasonHeld {
+		return nil
 	}
-	return u.api.GroupWithChainID(ctx, u.groupID, u.api.Block())
+	return err
 }
 
 // recipients returns the parties that a transaction for the URL names.
@@ -91,17 +89,20 @@ func (g *group) wrongChain(given *big.Int) error {
 	return refuse(text+"set that chain id in the tool or wallet", given, g.chainID)
 }
 
-// groupOf returns the group of this node and these recipients, which are names or keys.
-func (api *API) groupOf(ctx context.Context, recipients []string, block uint64) (*statedb.Group, error) {
+// groupOf returns the latest group of this node and these recipients, which are names or keys.
+func (api *API) groupOf(ctx context.Context, recipients []string, patience time.Duration) (*statedb.Group, error) {
 	keys, err := api.keysOf(ctx, recipients)
 	if err != nil {
 		return nil, err
 	}
 	all, err := api.PartiesOfNew(ctx, "", keys)
+	if err == nil {
+		err = api.awaitChainID(ctx, patience, all...)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return api.GroupOf(all, block)
+	return api.GroupOf(all, api.Block())
 }
 
 func (api *API) groupFields(g *statedb.Group) map[string]any {
@@ -122,7 +123,7 @@ func (api *API) privateGroup(req *jsonrpc.Request) (methods.Handler, error) {
 		if _, err := api.enter(ctx, nil, lists); err != nil {
 			return nil, err
 		}
-		g, err := (&privateURL{api: api, listed: wire.OrEmpty(recipients)}).latestGroup(ctx, api.Patience)
+		g, err := api.groupOf(ctx, recipients, api.Patience)
 		if err != nil {
 			return nil, err
 		}

@@ -44,7 +44,7 @@ func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Dura
 		return v, err
 	}
 	if v.chain, err = u.api.ChainOf(v.group); err == nil {
-		_, err = u.api.gate.Enter(ctx, block, ledger.Scope{Eras: v.chain.Eras}, 0)
+		_, err = u.api.gate.Enter(ctx, block, ledger.Scope{Chain: &v.chain}, 0)
 	}
 	return v, err
 }

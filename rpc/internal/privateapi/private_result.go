@@ -24,7 +24,7 @@ func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMes
 	hash, to := hashAndRecipient(public)
 	receipt, err := receiptIn(own.View, hash, own.Block)
 	if err == nil && (receipt == nil || !own.chain.Shows(receipt)) && isCall(public) {
-		_, doubt := api.gate.Enter(ctx, own.Block, ledger.Scope{Parties: own.group.Parties, Recipient: &to}, 0)
+		_, doubt := api.gate.Enter(ctx, own.Block, ledger.Scope{Parties: own.group.Parties, Change: ledger.MovingContract(to, own.group.Parties)}, 0)
 		receipt, err = api.unannounced(ctx, own.View, public, doubt)
 	}
 	if receipt == nil || !own.chain.Shows(receipt) {

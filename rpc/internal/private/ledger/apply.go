@@ -49,7 +49,7 @@ func (r *blockRun) runDecidedChange(d *wire.Decided) error {
 		_, _, err := r.admit(step)
 		return err
 	}
-	step.Contracts = p.Contracts
+	step.Contracts, step.Origin = p.Contracts, p.Group
 	return r.applyDecided(&statedb.Handover{Proposal: p, Address: d.Content().Proposal, Block: r.block.Number()}, change, step)
 }
 

@@ -188,7 +188,7 @@ func (r *blockRun) votesOn(step statedb.Waiting) (isVoid, hasVoted bool, err err
 
 // wait holds the groups of a step, and the contracts of a change.
 func (r *blockRun) wait(step statedb.Waiting) error {
-	if r.Waiting = append(r.Waiting, step); len(step.Contracts) > 0 {
+	if r.Waiting = append(r.Waiting, step); len(step.After) > 0 {
 		r.changing = append(r.changing, FirstWait{Waiting: step, Parties: step.After})
 	}
 	for _, group := range step.Groups {

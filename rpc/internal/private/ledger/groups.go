@@ -103,10 +103,13 @@ func (r *Reader) GroupNonce(parties []string, account common.Address, block uint
 func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	state, done := r.LatestState()
 	defer done()
-	chain := statedb.GroupChain{ID: g.ChainID.Uint64()}
-	tenures, err := state.Tenures(wire.PartiesHash(g.Parties))
-	if err != nil || !r.Registry.Standing(tenures[0].Group).IsFinal() && !r.Journal.IsTagsOnly.Load() {
-		return chain, err
+	tenures, origin, err := state.Tenures(wire.PartiesHash(g.Parties))
+	if err != nil {
+		return statedb.GroupChain{}, err
+	}
+	chain := statedb.GroupChain{ID: g.ChainID.Uint64(), Origin: origin, MovedAt: tenures[0].After}
+	if !r.Registry.Standing(tenures[0].Group).IsFinal() && !r.Journal.IsTagsOnly.Load() {
+		return chain, nil
 	}
 	for i, t := range tenures {
 		if i > 0 && t.Until < tenures[i-1].After { // this node was no party in between

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -25,14 +24,11 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 	} else if err == nil && scope.Parties != nil {
 		err = a.judgeGroup(scope.Parties, block)
 	}
-	if err == nil && scope.ChainIDOf != nil {
-		err = a.judgeHeldChanges(scope.ChainIDOf, math.MaxUint64)
+	if err == nil && scope.Change != nil {
+		err = a.judgeChanges(block, scope.Change)
 	}
-	for i := 1; err == nil && i < len(scope.Eras); i++ {
-		err = a.judgeFormer(scope.Eras[i].Group, min(block, scope.Eras[i-1].After))
-	}
-	if err == nil && scope.Recipient != nil {
-		err = a.judgeOwner(*scope.Recipient, scope.Parties, block)
+	if err == nil && scope.Chain != nil {
+		err = a.judgeFormerChain(scope.Chain, block)
 	}
 	if err == nil && scope.BeforeImport {
 		err = a.judgeImports(scope.Addresses)
@@ -54,7 +50,7 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 			if err = a.judgeUnknown(block); err != nil {
 				err = refusal(ReasonOf(err), "%v may be a private contract, and %v", address, err)
 			}
-		} else if hasPrivate, err = true, a.judgeContract(address, block); err == nil && scope.ReadsState {
+		} else if hasPrivate, err = true, a.judgeContract(address, block-scope.Earlier, block); err == nil && scope.ReadsState {
 			err = a.judgeHistory(address, block)
 		}
 	}
@@ -150,33 +146,12 @@ func (a *Agreement) judgeGroup(parties []string, block uint64) error {
 	return nil
 }
 
-// judgeHeldChanges refuses while a group is held from a block or earlier, and before one of its changes of parties. That change may
-// move its contracts or its chain id. Without parties it does so for any group.
-func (a *Agreement) judgeHeldChanges(parties []string, block uint64) error {
-	for _, h := range a.holds {
-		isMeant := h.Covers(block) && (len(parties) == 0 || slices.Equal(h.Parties, parties))
-		if isMeant && a.Registry.NextChange(h.Parties, h.At-1) != math.MaxUint64 {
-			return a.ErrHeld(h)
-		}
-	}
-	return nil
-}
-
-// judgeOwner refuses while a change waits that gives a contract to a group, or takes it away.
-func (a *Agreement) judgeOwner(contract common.Address, parties []string, block uint64) error {
-	for _, change := range a.changing {
-		if change.Covers(block) && change.Names(contract) && (slices.Equal(change.Before, parties) || slices.Equal(change.After, parties)) {
-			return a.ErrHeld(change)
-		}
-	}
-	return nil
-}
-
-func (a *Agreement) judgeContract(contract common.Address, block uint64) error {
+// judgeContract judges the results of a contract from the first block to another.
+func (a *Agreement) judgeContract(contract common.Address, first, block uint64) error {
 	if h, isHeld := a.holdOf(contract, block); isHeld {
 		return a.ErrHeld(h)
 	}
-	err := cmp.Or(a.judgeServed(wire.PartiesHash(a.Contracts[contract])), a.judgeFormerGroups(contract, block))
+	err := cmp.Or(a.judgeServed(wire.PartiesHash(a.Contracts[contract])), a.judgeFormerGroups(contract, first, block))
 	if a.isParty(contract) {
 		err = cmp.Or(err, a.judgeParties(a.Contracts[contract], block))
 	}
@@ -184,37 +159,6 @@ func (a *Agreement) judgeContract(contract common.Address, block uint64) error {
 		err = cmp.Or(a.judgeDigests(contract), err)
 	}
 	return err
-}
-
-// judgeFormer refuses if a group that once had a contract or a chain id is held or stopped from a block of that time.
-func (a *Agreement) judgeFormer(group common.Hash, until uint64) error {
-	if h := a.holds[group]; h.Covers(until) {
-		return a.ErrHeld(h)
-	} else if a.differing[group] <= until {
-		return a.judgeServed(group)
-	}
-	return nil
-}
-
-// judgeFormerGroups judges the group that had a contract after a block. If the guard has stopped any group, it judges the earlier
-// ones too. A group that has given a contract away has still had it for the transactions of that block.
-func (a *Agreement) judgeFormerGroups(contract common.Address, block uint64) error {
-	if len(a.holds)+len(a.differing) == 0 {
-		return nil
-	}
-	for at, until := block, block; ; {
-		then, err := statedb.NewState(a.Store.Db, at).Account(contract)
-		if err == nil && then == nil && at == block { // a held group may have had it, and have given it away
-			return a.judgeHeldChanges(nil, block)
-		} else if then == nil || err != nil {
-			return err
-		}
-		_, since, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.AccountKey, contract[:]), at)
-		if err = cmp.Or(err, a.judgeFormer(then.Parties, until)); err != nil || len(a.differing) == 0 || since == 0 {
-			return err
-		}
-		at, until = since-1, since
-	}
 }
 
 func (a *Agreement) judgeDigests(contract common.Address) error {
@@ -270,7 +214,7 @@ func (a *Agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 		if isFinal { // whatever waits after it
 			err = a.judgeDigests(contract)
 		} else {
-			err = a.judgeContract(contract, block)
+			err = a.judgeContract(contract, block, block)
 		}
 	}
 	return err
@@ -287,47 +231,6 @@ func (a *Agreement) judgeLostReceipts(block uint64) error {
 	for _, each := range entry.Groups {
 		if err := a.judgeServed(each.Group); err != nil {
 			return err
-		}
-	}
-	return nil
-}
-
-// judgeHistory refuses to show a contract as empty for the time before this node got it.
-func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
-	if block >= a.Head.Number {
-		return nil
-	}
-	if existed, err := statedb.NewState(a.Store.Db, block).Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
-		return err
-	}
-	first, err := statedb.FirstBlockOf(a.Store.Db, contract)
-	for address, p := range a.Extensions {
-		if err != nil || !p.Names(contract) {
-			continue
-		}
-		outcome, changed, failure := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.SlotKey, address[:], statedb.OutcomeSlot[:]), first)
-		if change, ok := a.Registry.Change(p.ID(address)); ok {
-			outcome, changed = statedb.Approved[:], change.At.Block()
-		}
-		if err = failure; changed == first && common.BytesToHash(outcome) == statedb.Approved {
-			return refusal(ReasonNoHistory, "this node got the private contract %v in block %d, and does not have its earlier states", contract, first)
-		}
-	}
-	return err
-}
-
-// judgeImports refuses if this node has imported one of some contracts, or any if none is named.
-func (a *Agreement) judgeImports(named []common.Address) error {
-	isNamed := func(contract common.Address) bool { return len(named) == 0 || slices.Contains(named, contract) }
-	for address, p := range a.Extensions {
-		first := slices.IndexFunc(p.Contracts, isNamed)
-		if !p.IsImport() || first < 0 {
-			continue
-		}
-		if effect, err := statedb.NewState(a.Store.Db, a.Head.Number).Effect(p, address); err != nil {
-			return err
-		} else if effect == statedb.Applied {
-			return refusal(ReasonNoHistory, "the private contract %v came from another chain", p.Contracts[first])
 		}
 	}
 	return nil

@@ -15,8 +15,10 @@ import (
 // Once a group is final, its chain has only its own logs beside the public ones. So no other group can hold it back, or change
 // the indexes of its logs.
 type GroupChain struct {
-	ID   uint64
-	Eras []Era // the latest first
+	ID      uint64
+	Eras    []Era       // the latest first
+	Origin  common.Hash // from which the id follows
+	MovedAt uint64      // the block in which the present group got it from another, or 0
 }
 
 // An Era is a time in which a final group has had the chain id.
@@ -35,10 +37,11 @@ type Tenure struct {
 }
 
 // Tenures returns a group's tenure of its present chain id, and then the earlier ones that this node knows, the latest first.
-func (s *State) Tenures(group common.Hash) ([]Tenure, error) {
+// It also returns the id's origin.
+func (s *State) Tenures(group common.Hash) ([]Tenure, common.Hash, error) {
 	present, err := s.Group(group)
 	if err != nil {
-		return nil, err
+		return nil, present.Origin, err
 	}
 	var all []Tenure
 	until := map[common.Hash]uint64{present.Origin: s.Block}
@@ -54,7 +57,7 @@ func (s *State) Tenures(group common.Hash) ([]Tenure, error) {
 	})
 	all = append(all, Tenure{present.Origin, 0, until[present.Origin]}) // an origin is the hash of its first parties, if of any
 	slices.SortStableFunc(all, func(a, b Tenure) int { return cmp.Compare(b.After, a.After) })
-	return all[max(0, slices.IndexFunc(all, func(t Tenure) bool { return t.Group == group })):], err
+	return all[max(0, slices.IndexFunc(all, func(t Tenure) bool { return t.Group == group })):], present.Origin, err
 }
 
 func (c GroupChain) groupIn(block uint64) (group common.Hash, isFinal bool) {

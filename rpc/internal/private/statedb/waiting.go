@@ -36,6 +36,15 @@ type Waiting struct {
 	Before    []string         `rlp:"optional"`
 	After     []string         `rlp:"optional"`
 	Contracts []common.Address `rlp:"optional"` // sorted; empty while the proposal is missing
+	Origin    common.Hash      `rlp:"optional"` // of the group, if that moves with them
+}
+
+// LacksText reports whether the step is a change of parties whose proposal is missing. It may then name anything.
+func (w Waiting) LacksText() bool { return len(w.After) > 0 && len(w.Contracts) == 0 }
+
+// Concerns reports whether the step takes contracts from some parties, or gives them any.
+func (w Waiting) Concerns(parties []string) bool {
+	return slices.Equal(w.Before, parties) || slices.Equal(w.After, parties)
 }
 
 // Concerned returns the groups whose results depend on the step.
@@ -48,7 +57,7 @@ func (w Waiting) Concerned() []common.Hash {
 
 // lists returns the lists of the store that have the step. That of the zero hash has the changes of parties.
 func (w Waiting) lists() []common.Hash {
-	if len(w.Contracts) == 0 {
+	if len(w.After) == 0 {
 		return w.Groups
 	}
 	return append(slices.Clone(w.Groups), common.Hash{})

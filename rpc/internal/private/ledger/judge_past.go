@@ -1,0 +1,135 @@
+package ledger
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// A contract or a chain id can have belonged to other groups of this node. The store shows which, as far as their changes of parties
+// have run. A change that has not run is in the list of those that wait, even if the node lacks its text. So the gate asks these two.
+// The caller of all methods here holds the locks.
+
+// A ChangeFilter selects the waiting changes of parties that may alter the answer to a request.
+type ChangeFilter func(statedb.Waiting) bool
+
+// MovingChainID selects the changes that may give some parties another chain id, or any parties if none are given.
+func MovingChainID(parties ...string) ChangeFilter {
+	return func(change statedb.Waiting) bool {
+		return (change.Origin != common.Hash{} || change.LacksText()) && (parties == nil || change.Concerns(parties))
+	}
+}
+
+// MovingContract selects the changes that give a contract to some parties, or take it away.
+func MovingContract(contract common.Address, parties []string) ChangeFilter {
+	return func(change statedb.Waiting) bool { return change.Names(contract) && change.Concerns(parties) }
+}
+
+// judgeChanges refuses while one of some changes waits. It hides the blocks from its own on, and those in which its former group is
+// held.
+func (a *Agreement) judgeChanges(block uint64, selects ChangeFilter) error {
+	for _, change := range a.changing {
+		if !selects(change.Waiting) {
+			continue
+		} else if h := a.holds[wire.PartiesHash(change.Before)]; h.Covers(block) && h.At <= change.At {
+			return a.ErrHeld(h)
+		} else if change.Covers(block) {
+			return a.ErrHeld(change)
+		}
+	}
+	return nil
+}
+
+// judgeFormer refuses if a group that once had a contract or a chain id is held or stopped from a block of that time.
+func (a *Agreement) judgeFormer(group common.Hash, until uint64) error {
+	if h := a.holds[group]; h.Covers(until) {
+		return a.ErrHeld(h)
+	} else if a.differing[group] <= until {
+		return a.judgeServed(group)
+	}
+	return nil
+}
+
+// judgeFormerChain judges the groups that have had a chain id before the present one, or may have.
+func (a *Agreement) judgeFormerChain(chain *statedb.GroupChain, block uint64) error {
+	err := a.judgeChanges(block, func(change statedb.Waiting) bool {
+		return change.At.Block() < chain.MovedAt && (change.Origin == chain.Origin || change.LacksText())
+	})
+	for i := 1; err == nil && i < len(chain.Eras); i++ {
+		err = a.judgeFormer(chain.Eras[i].Group, min(block, chain.Eras[i-1].After))
+	}
+	return err
+}
+
+// judgeFormerGroups judges the groups that have had a contract from the first block to another, or may have. A group that the guard
+// has stopped counts for later blocks too, as the contract's state comes from it. It has had the contract for the transactions of
+// the block in which it gave it away.
+func (a *Agreement) judgeFormerGroups(contract common.Address, first, block uint64) error {
+	if len(a.holds)+len(a.changing)+len(a.differing) == 0 {
+		return nil
+	}
+	// Only a handover lets a contract pass a change that waits.
+	_, handedOver, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.OnTrustKey, contract[:]), a.Head.Number)
+	if err == nil && first < handedOver {
+		err = a.judgeChanges(block, func(change statedb.Waiting) bool {
+			return change.At.Block() < handedOver && (change.Names(contract) || change.LacksText())
+		})
+	}
+	for at, until := block, block; err == nil; {
+		then, err := statedb.NewState(a.Store.Db, at).Account(contract)
+		if then == nil || err != nil {
+			return err
+		}
+		_, since, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.AccountKey, contract[:]), at)
+		if err = cmp.Or(err, a.judgeFormer(then.Parties, until)); err != nil || len(a.differing) == 0 || since == 0 {
+			return err
+		}
+		at, until = since-1, since
+	}
+	return err
+}
+
+// judgeHistory refuses to show a contract as empty for the time before this node got it.
+func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
+	if block >= a.Head.Number {
+		return nil
+	}
+	if existed, err := statedb.NewState(a.Store.Db, block).Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
+		return err
+	}
+	first, err := statedb.FirstBlockOf(a.Store.Db, contract)
+	for address, p := range a.Extensions {
+		if err != nil || !p.Names(contract) {
+			continue
+		}
+		outcome, changed, failure := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.SlotKey, address[:], statedb.OutcomeSlot[:]), first)
+		if change, ok := a.Registry.Change(p.ID(address)); ok {
+			outcome, changed = statedb.Approved[:], change.At.Block()
+		}
+		if err = failure; changed == first && common.BytesToHash(outcome) == statedb.Approved {
+			return refusal(ReasonNoHistory, "this node got the private contract %v in block %d, and does not have its earlier states", contract, first)
+		}
+	}
+	return err
+}
+
+// judgeImports refuses if this node has imported one of some contracts, or any if none is named.
+func (a *Agreement) judgeImports(named []common.Address) error {
+	isNamed := func(contract common.Address) bool { return len(named) == 0 || slices.Contains(named, contract) }
+	for address, p := range a.Extensions {
+		first := slices.IndexFunc(p.Contracts, isNamed)
+		if !p.IsImport() || first < 0 {
+			continue
+		}
+		if effect, err := statedb.NewState(a.Store.Db, a.Head.Number).Effect(p, address); err != nil {
+			return err
+		} else if effect == statedb.Applied {
+			return refusal(ReasonNoHistory, "the private contract %v came from another chain", p.Contracts[first])
+		}
+	}
+	return nil
+}
