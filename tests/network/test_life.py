@@ -81,3 +81,10 @@ def test_private_results_outlast_an_upgrade_and_absent_parties(tmp_path):
     upgrades = [f"upgrade:{name}" for name in NAMES]
     absences = [f"{step}:{name}" for name in NAMES[:2] for step in ("go_away", "come_back")]
     live(tmp_path, " ".join([*upgrades, *absences, "restore:carrier:0"]), PREVIOUS)
+
+
+@pytest.mark.slow
+def test_members_upgrade_from_the_first_release_with_tags_while_another_joins(tmp_path):
+    early = "upgrade:bank go_away:insurer come_back:insurer join:member5"
+    late = "upgrade:insurer upgrade:carrier upgrade:auditor go_away:bank come_back:bank restore:carrier:0"
+    live(tmp_path, f"{early} {late}", "92355c00")

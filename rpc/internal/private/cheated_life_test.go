@@ -27,7 +27,8 @@ import (
 
 // A generated life of A, B and C with one or two cheats. It checks the promises of docs/explanation/private-finality.md:
 //
-//  1. No answer of an honest node changes, no incident is reported, and no node loses a contract without its operator's approval.
+//  1. No answer of an honest node changes, in its ledger or at its port. No incident is reported, and no node loses a contract
+//     without its operator's approval.
 //  2. Honest parties agree.
 //  3. Groups without a cheat that read no group with one take every write, and never wait for a cheat.
 //  4. A rebuilt node answers like one that never stopped.
@@ -64,11 +65,11 @@ const (
 )
 
 type life struct {
-	*consortium
+	*indexer
+	indexed    string // the party whose port is asked
 	cheats     []cheat
 	isExpelled bool
-	groups     [][]string // the first parties of each contract
-	publicBox  common.Address
+	groups     [][]string                  // the first parties of each contract
 	mayLeave   map[string][]common.Address // the contracts from which each operator has agreed to be removed
 	firstBlock uint64                      // after the contracts' creation
 
@@ -89,7 +90,8 @@ func newLife(t *testing.T, seed uint64) *life {
 	if len(cheating) > 1 {
 		l.groups = append(l.groups, []string{"A", "C", "D", "E"})
 	}
-	l.consortium = newConsortium(newNetwork(t, slices.Concat(honestParties, cheating)...).upgrade(), seed)
+	l.indexer = newIndexer(newNetwork(t, slices.Concat(honestParties, cheating)...).upgrade(), seed)
+	l.indexed, l.oneIn = honestParties[seed%3], 30
 	for _, party := range cheating {
 		l.cheats = append(l.cheats, cheat{life: l, party: party})
 	}
@@ -407,6 +409,7 @@ func (l *life) observe(block uint64) (refusals int) {
 	if l.counts["refused"] += refusals; l.Failed() {
 		l.FailNow()
 	}
+	l.ask(l.indexed, false, whole)
 	return refusals
 }
 

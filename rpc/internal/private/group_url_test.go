@@ -11,6 +11,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // D's removal from a contract waits behind its marker. Meanwhile it publishes a call without an announcement.
@@ -222,5 +223,33 @@ func TestFormerGroupStopsNoOtherURL(t *testing.T) {
 	}
 	if answer := OpenPort(t, b, c.geth, path)("eth_blockNumber", "[]"); !answer.Get("result").Exists() {
 		t.Error("the URL of A and B refuses:", answer.Raw)
+	}
+}
+
+// D sends a digest for an address at which A has nothing.
+func TestFalseDigestChangesNoIndexAtTheOrderedURL(t *testing.T) {
+	t.Parallel()
+	c, _, _, query := groupWithALog(t, abd)
+	first := c.servedLogs("A", "/ordered", query)
+	if _, err := c.nodes["D"].Manager.SendDigests(t.Context(), tm.Digest{Contract: common.Address{1}, Block: 1, Digest: common.Hash{1}, Parties: ab}); err != nil {
+		t.Fatal(err)
+	}
+	c.until("A has the digest", func() bool { return len(c.nodes["A"].Status().Stopped) > 0 })
+	if now := c.servedLogs("A", "/ordered", query); now != first {
+		t.Errorf("A has served %s, and now serves %s", first, now)
+	}
+}
+
+// D's group is paused before a change of its parties. A has got a contract from C since.
+func TestPausedChangeBlocksNoOldReadsOfOtherContracts(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	_, contract := c.private(c.nodes["C"], 0, nil, box)
+	c.commit(c.all()...)
+	c.changeBehindMarker(removing("D", c.contracts[1]), abd)
+	c.change(c.nodes, "C", adding("A", contract))
+	c.commit(c.all()...)
+	if answer := c.portOf(a)("eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0"}]`, contract)); !answer.Get("result").Exists() {
+		t.Error(answer.Raw)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math/big"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -38,21 +37,14 @@ func TestPortKeepsItsAnswers(t *testing.T) {
 }
 
 type portLife struct {
-	*consortium
-	urls      map[string][]string // of the groups that each party has been in
-	publicLog common.Address
-	blocks    []*types.Block // that have calls
-	aliases   map[common.Hash]common.Hash
+	*indexer
+	blocks []*types.Block // that have calls
 }
 
 func newPortLife(t *testing.T, seed uint64) *portLife {
-	n := newNetwork(t, allParties...).upgrade()
-	for party, m := range n.managers {
-		m.name = "node" + party
-	}
-	l := &portLife{consortium: newConsortium(n, seed), urls: map[string][]string{}, aliases: map[common.Hash]common.Hash{}}
+	l := &portLife{indexer: newIndexer(newNetwork(t, allParties...).upgrade(), seed)}
 	l.awaitTagsOnly(l.all()...)
-	l.publicLog = crypto.CreateAddress(l.account(1), 0)
+	l.publicBox = crypto.CreateAddress(l.account(1), 0)
 	l.public(1, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0))
 	for range 1 + l.IntN(2) {
 		parties := oneOf(l.consortium, [][]string{ab, abc, abc, abd})
@@ -93,7 +85,7 @@ func (l *portLife) round() {
 			}
 			l.publish(tx)
 		case action < 5:
-			l.public(1, &l.publicLog, nil)
+			l.public(1, &l.publicBox, nil)
 		default:
 			l.private(x, 0, &contract, data, parties...)
 		}
@@ -105,7 +97,7 @@ func (l *portLife) round() {
 		}
 		l.blocks = append(l.blocks, block)
 		for _, party := range allParties {
-			l.observeBlocks(party, true, block)
+			l.ask(party, true, block)
 		}
 	}
 	if party := oneOf(l.consortium, allParties); l.IntN(3) == 0 {
@@ -135,7 +127,7 @@ func (l *portLife) changeParties() {
 
 // losePayloads restores a node, which first gets its newest payloads back, then some of the older ones, and then all.
 func (l *portLife) losePayloads(party string) {
-	l.observe(party, true)
+	l.ask(party, true, l.blocks...)
 	var arrivals [][]byte
 	l.edit(party, func(m *fakeManager) { arrivals = slices.Clone(m.arrivals) })
 	l.Log("restoring", party)
@@ -155,13 +147,13 @@ func (l *portLife) losePayloads(party string) {
 		if share == 10 {
 			l.untilFree(l.nodes[party])
 		}
-		l.observe(party, share == 10)
+		l.ask(party, share == 10, l.blocks...)
 	}
 }
 
 // damagePayload changes a write in a node's store, so that the guard stops its group in a rebuild.
 func (l *portLife) damagePayload(party string) {
-	l.observe(party, true)
+	l.ask(party, true, l.blocks...)
 	l.edit(party, func(m *fakeManager) {
 		writes := slices.DeleteFunc(slices.Sorted(maps.Keys(m.payloads)), func(hash string) bool {
 			t := wire.Decode(m.payloads[hash].Payload)
@@ -178,7 +170,7 @@ func (l *portLife) damagePayload(party string) {
 	})
 	l.rebuild(party)
 	l.settle(party)
-	l.observe(party, false)
+	l.ask(party, false, l.blocks...)
 }
 
 // settle waits until a node has taken in all its payloads.
@@ -191,67 +183,4 @@ func (l *portLife) settle(party string) {
 		return int(*cursor) == len(l.managers[party].arrivals)
 	})
 	l.commit(x)
-}
-
-func (l *portLife) observe(party string, mustAnswer bool) {
-	l.observeBlocks(party, mustAnswer, l.blocks...)
-}
-
-// observeBlocks asks about some blocks at all URLs of a node.
-func (l *portLife) observeBlocks(party string, mustAnswer bool, blocks ...*types.Block) {
-	x := l.nodes[party]
-	urls := OpenURLs(l.T, x, l.geth, false)
-	for _, contract := range l.contracts {
-		if parties, err := x.WritableParties(contract); err == nil && mustAnswer {
-			listed := "/private/node" + strings.Join(parties, ",node")
-			l.urls[party] = wire.Union(l.urls[party], []string{l.groupAt(x, parties).Path(), listed})
-		}
-	}
-	for _, path := range append([]string{"/", "/ordered"}, l.urls[party]...) {
-		port := urls(path)
-		// The URL that names parties shows another chain once their chain id has moved. Both URLs of a group show the same.
-		chain := path
-		if strings.HasPrefix(path, "/private/") {
-			if chain = port("eth_chainId", "[]").Get("result").Str; chain == "" {
-				continue
-			}
-		}
-		for _, block := range blocks {
-			for _, question := range l.questions(path, block) {
-				method, params, _ := strings.Cut(question, " ")
-				answer := port(method, params)
-				reason := answer.Get("error.data.reason").Str
-				if result := answer.Get("result"); result.Value() != nil {
-					if l.record(result.Raw, party, chain, question); len(l.changed) > 0 {
-						l.Fatalf("at %s: %s\n%+v", path, l.changed[0], x.Status())
-					}
-				} else if l.counts["refused"]++; answer.Get("error").Exists() && (reason == "" || mustAnswer && reason != "no_history") {
-					l.Fatalf("%s at %s, %s: %s", party, path, question, answer.Raw)
-				}
-			}
-		}
-	}
-}
-
-func (l *portLife) questions(path string, block *types.Block) (all []string) {
-	ask := func(format string, values ...any) { all = append(all, fmt.Sprintf(format, values...)) }
-	number := block.NumberU64()
-	ask(`eth_getLogs [{"fromBlock":"0x0","toBlock":"0x%x"}]`, number)
-	ask(`eth_getBlockReceipts ["0x%x"]`, number)
-	if strings.HasPrefix(path, "/private/") { // elsewhere a block's bloom admits everything while a group is paused
-		ask(`eth_getBlockByNumber ["0x%x",true]`, number)
-	}
-	for _, contract := range append([]common.Address{l.publicLog}, l.contracts...) {
-		ask(`eth_getLogs [{"fromBlock":"0x0","toBlock":"0x%x","address":"%v"}]`, number, contract)
-		if path == "/" {
-			ask(`eth_getStorageAt ["%v","0x0","0x%x"]`, contract, number)
-		}
-	}
-	for _, tx := range block.Transactions() {
-		ask(`eth_getTransactionReceipt ["%v"]`, tx.Hash())
-		if alias, isSigned := l.aliases[tx.Hash()]; isSigned {
-			ask(`eth_getTransactionReceipt ["%v"]`, alias)
-		}
-	}
-	return all
 }

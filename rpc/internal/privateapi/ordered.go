@@ -78,7 +78,9 @@ func (o *ordering) finish(ctx context.Context, req *jsonrpc.Request, response []
 func (o *ordering) enter(ctx context.Context, block uint64, patience time.Duration) (*ledger.View, error) {
 	scope := ledger.Scope{AllGroups: true}
 	for _, stopped := range o.api.Status().Stopped {
-		scope.Addresses = append(scope.Addresses, stopped.Contract)
+		if o.api.isPrivate(stopped.Contract) { // any member can send a digest for another address, which the gate takes for public
+			scope.Addresses = append(scope.Addresses, stopped.Contract)
+		}
 	}
 	view, err := o.api.gate.Enter(ctx, block, scope, patience)
 	return view, unlessPublic(view, err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -11,6 +12,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // errStartOver says that the executor has gone back, so that the blocks which it has fetched are not the next.
@@ -71,7 +73,10 @@ func (x *Executor) commit(r *blockRun, to statedb.Head, before *statedb.StoredBl
 		return err
 	}
 	isNew := before == nil && x.isAtNewBlock(to.Number)
-	if err = x.noteHadUntagged(); err == nil && (isNew || r.block.Number() <= x.checked) {
+	if slices.ContainsFunc(r.Executed, func(e statedb.Executed) bool { return e.Version < wire.Version4 }) {
+		err = x.noteHadUntagged()
+	}
+	if err == nil && (isNew || r.block.Number() <= x.checked) {
 		err = x.checkBlock(r.block.Number(), stored)
 	}
 	if err = cmp.Or(err, x.moveTo(to, r, stored, before, changed, isNew && err == nil)); err != nil {

@@ -1,0 +1,103 @@
+package private
+
+import (
+	"fmt"
+	"hash/crc32"
+	"strings"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/tidwall/gjson"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// An indexer asks nodes about blocks at all their URLs, and fails if an answer differs from an earlier one.
+type indexer struct {
+	*consortium
+	publicBox common.Address
+	ports     map[*Node]func(path string) Port
+	urls      map[string][]string         // of the groups that each party has been in
+	aliases   map[common.Hash]common.Hash // the signed hashes, by marker
+	oneIn     uint32                      // of the questions is asked, always the same ones
+}
+
+func newIndexer(n *network, seed uint64) *indexer {
+	for party, m := range n.managers {
+		m.name = "node" + party
+	}
+	return &indexer{
+		consortium: newConsortium(n, seed), ports: map[*Node]func(string) Port{}, urls: map[string][]string{},
+		aliases: map[common.Hash]common.Hash{}, oneIn: 1,
+	}
+}
+
+// ask asks a node about some blocks. Unless it must answer, it may refuse.
+func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
+	x := i.nodes[party]
+	for _, contract := range i.contracts {
+		if parties, err := x.WritableParties(contract); err == nil {
+			listed := "/private/node" + strings.Join(parties, ",node")
+			i.urls[party] = wire.Union(i.urls[party], []string{i.groupAt(x, parties).Path(), listed})
+		}
+	}
+	if i.ports[x] == nil {
+		i.ports[x] = OpenURLs(i.T, x, i.geth, false)
+	}
+	urls := i.ports[x]
+	for _, path := range append([]string{"/", "/ordered"}, i.urls[party]...) {
+		port, chain := urls(path), chainAt(urls, path)
+		for _, block := range blocks {
+			for _, question := range i.questions(chain, block) {
+				method, params, _ := strings.Cut(question, " ")
+				answer := port(method, params)
+				result, reason := answer.Get("result"), answer.Get("error.data.reason").Str
+				if result.Type == gjson.Null {
+					i.counts["refused at the port"]++
+					if mustAnswer && answer.Get("error").Exists() && reason != ledger.ReasonNoHistory {
+						i.Fatalf("%s at %s, %s: %s", party, path, question, answer.Raw)
+					}
+				} else if i.record(result.Raw, party, chain, question, block.Hash()); len(i.changed) > 0 {
+					i.Fatalf("at %s: %s\n%+v", path, i.changed[0], x.Status())
+				}
+			}
+		}
+	}
+}
+
+// chainAt returns the chain id of a private URL, or "" if it refuses, and otherwise the path. Both URLs of a group must give the same
+// answers, and the one that names parties shows another chain once their id has moved.
+func chainAt(urls func(string) Port, path string) string {
+	if !strings.HasPrefix(path, "/private/") {
+		return path
+	}
+	return urls(path)("eth_chainId", "[]").Get("result").Str
+}
+
+func (i *indexer) questions(chain string, block *types.Block) (all []string) {
+	add := func(format string, values ...any) {
+		if question := fmt.Sprintf(format, values...); chain != "" && crc32.ChecksumIEEE([]byte(chain+question))%i.oneIn == 0 {
+			all = append(all, question)
+		}
+	}
+	number := block.NumberU64()
+	add(`eth_getLogs [{"fromBlock":"0x0","toBlock":"0x%x"}]`, number)
+	add(`eth_getBlockReceipts ["0x%x"]`, number)
+	if !strings.HasPrefix(chain, "/") { // elsewhere a block's bloom admits everything while a group is paused
+		add(`eth_getBlockByNumber ["0x%x",true]`, number)
+	}
+	for _, contract := range append([]common.Address{i.publicBox}, i.contracts...) {
+		add(`eth_getLogs [{"fromBlock":"0x0","toBlock":"0x%x","address":"%v"}]`, number, contract)
+		if chain == "/" {
+			add(`eth_getStorageAt ["%v","0x0","0x%x"]`, contract, number)
+		}
+	}
+	for _, tx := range block.Transactions() {
+		add(`eth_getTransactionReceipt ["%v"]`, tx.Hash())
+		if alias, isSigned := i.aliases[tx.Hash()]; isSigned {
+			add(`eth_getTransactionReceipt ["%v"]`, alias)
+		}
+	}
+	return all
+}
