@@ -1,7 +1,9 @@
 package private
 
 import (
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/core/vm/program"
 
 	"bytes"
 	"fmt"
@@ -156,4 +158,131 @@ func (c *consortium) stopByShorterCall(tx common.Hash, data []byte) *Node {
 		c.Fatal("the scene is wrong:", answer.Raw)
 	}
 	return b
+}
+
+// The group gets another party, and keeps its chain id and URL. The questions name a block from before that.
+func TestGroupURLKeepsItsOldState(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, abc...).upgrade()
+	for party, m := range n.managers {
+		m.name = party // the port resolves the short keys of these tests as names
+	}
+	c := newConsortium(n, 0)
+	c.awaitTagsOnly(c.all()...)
+	a := c.nodes["A"]
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	g := c.groupAt(a, ab)
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 42))
+	c.relay(a, signed, ab)
+	block := c.commit(c.all()...)
+	// The test's chain has no Multicall3, so an override puts a reader at its address.
+	reads := hexutil.Bytes(program.New().StaticCall(nil, contract, 0, 32, 0, 32).Return(0, 32).Bytes())
+	chainID := hexutil.Bytes(program.New().Op(vm.CHAINID, vm.PUSH0, vm.MSTORE).Return(0, 32).Bytes())
+	size := hexutil.Bytes(program.New().Push(contract).Op(vm.EXTCODESIZE, vm.PUSH0, vm.MSTORE).Return(0, 32).Bytes())
+	const multicall = `[{"to":"0xcA11bde05977b3631167028862bE2a173976CA11"},"0x%x",{"0xcA11bde05977b3631167028862bE2a173976CA11":{"code":"%v"}}]`
+	questions := [][3]string{
+		{"nonce", "eth_getTransactionCount", fmt.Sprintf(`["%v","0x%x"]`, c.account(3), block)},
+		{"slot, directly", "eth_call", fmt.Sprintf(`[{"to":"%v","data":"0x00"},"0x%x"]`, contract, block)},
+		{"slot, through Multicall3", "eth_call", fmt.Sprintf(multicall, block, reads)},
+		{"chain id, through Multicall3", "eth_call", fmt.Sprintf(multicall, block, chainID)},
+		{"slot, without recipient", "eth_call", fmt.Sprintf(`[{"data":"%v"},"0x%x"]`, reads, block)},
+		{"code size, without recipient", "eth_call", fmt.Sprintf(`[{"data":"%v"},"0x%x"]`, size, block)},
+	}
+	port, first := OpenPort(t, a, c.geth, g.Path()), map[string]string{}
+	for _, q := range questions {
+		answer := port(q[1], q[2])
+		if first[q[0]] = answer.Get("result").Str; first[q[0]] == "" {
+			t.Fatal("the scene is wrong:", q[0], answer.Raw)
+		}
+	}
+	c.change(c.nodes, "A", adding("C", contract))
+	c.commit(c.all()...)
+	if c.groupAt(a, abc).Path() != g.Path() {
+		t.Fatal("the scene is wrong: the chain id has not moved")
+	}
+	for _, q := range questions {
+		if now := port(q[1], q[2]); now.Get("result").Str != first[q[0]] {
+			t.Errorf("%s at block %d was %s, and is %s", q[0], block, first[q[0]], now.Get("result").Raw+now.Get("error").Raw)
+		}
+	}
+}
+
+// C leaves, and returns to the group with other parties. After a restore it has the payloads since its return, and lacks some older
+// ones. Two of its groups then have the chain id.
+func TestReturnedPartyKeepsTheIndexesOfNewLogs(t *testing.T) {
+	t.Parallel()
+	for _, before := range [][]string{abc, ac, {"A", "C", "D"}} {
+		t.Run(fmt.Sprint(before), func(t *testing.T) {
+			t.Parallel()
+			c, contract, _, _ := logger(t, before)
+			a := c.nodes["A"]
+			path := c.groupAt(a, before).Path()
+			c.backUp("C")
+			var kept, older map[string]*tm.Payload
+			c.edit("C", func(m *fakeManager) { kept = maps.Clone(m.payloads) })
+			c.private(a, 0, &contract, []byte{1}, before...)
+			c.commit(c.all()...)
+			c.change(c.nodes, "A", removing("C", contract))
+			c.commit(c.all()...)
+			c.edit("C", func(m *fakeManager) { older = maps.Clone(m.payloads) })
+			c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Add: append(wire.Without(allParties, before...), "C")})
+			c.commit(c.all()...)
+			if c.groupAt(a, allParties).Path() != path {
+				t.Fatal("the scene is wrong: the chain id has not moved")
+			}
+			tx, _ := c.private(a, 0, &contract, []byte{1}, allParties...)
+			block := c.commit(c.all()...)
+			c.edit("C", func(m *fakeManager) {
+				newer := maps.Clone(m.payloads)
+				maps.DeleteFunc(newer, func(hash string, _ *tm.Payload) bool { return older[hash] != nil && kept[hash] == nil })
+				c.backups["C"] = backup{c.backups["C"].store, newer}
+			})
+			c.wantNoOtherAnswersAfterRestore("C", path, [][3]string{
+				{"eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx), "result.logs.0.logIndex"},
+				{"eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x%x","toBlock":"0x%x"}]`, contract, block, block), "result.0.logIndex"},
+			})
+		})
+	}
+}
+
+// A damaged payload makes a creation fail in B's rebuild, and the guard stops that group. A smaller group's contract looks at it.
+func TestGuardCoversAContractThatHasVanished(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a := c.nodes["A"]
+	_, reader := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.CALLDATALOAD, vm.EXTCODESIZE, vm.PUSH0, vm.MSTORE, vm.PUSH1, 32, vm.PUSH0, vm.RETURN), "B")
+	c.private(a, 0, nil, box, abd...)
+	c.commit(c.all()...)
+	_, wider := c.private(a, 0, nil, box, abd...)
+	block := c.commit(c.all()...)
+	call := fmt.Sprintf(`[{"to":"%v","data":"%v"},"0x%x"]`, reader, common.BytesToHash(wider[:]), block)
+	first := c.portOf(c.nodes["B"])("eth_call", call).Get("result").Str
+	port := c.portOf(c.damageLastPayload("B", []byte{byte(vm.INVALID)}))
+	if answer := port("eth_getCode", fmt.Sprintf(`["%v","0x%x"]`, wider, block)); first == "" || answer.Get("error.data.reason").Str != "stopped" {
+		t.Fatal("the scene is wrong:", first, answer.Raw)
+	}
+	if now := port("eth_call", call); now.Get("result").Exists() && now.Get("result").Str != first {
+		t.Errorf("the call at block %d has returned %s, and now returns %s", block, first, now.Get("result").Str)
+	}
+}
+
+// C has left a contract of A and B. D, who never was a party, pauses its own group with C.
+func TestStrangerCannotHoldAContractThatWasLeft(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	_, contract := c.private(a, 0, nil, box, abc...)
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", removing("C", contract))
+	c.commit(c.all()...)
+	port, query := c.portOf(c.nodes["C"]), fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0"}]`, contract)
+	if answer := port("eth_getLogs", query); !answer.Get("result").Exists() {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	c.withheldWrite(c.contracts[3])
+	c.commit(c.all()...)
+	if answer := port("eth_getLogs", query); !answer.Get("result").Exists() {
+		t.Error(answer.Raw)
+	}
 }

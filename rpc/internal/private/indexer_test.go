@@ -7,9 +7,12 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -49,13 +52,14 @@ func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 	for _, path := range append([]string{"/", "/ordered"}, i.urls[party]...) {
 		port, chain := urls(path), chainAt(urls, path)
 		for _, block := range blocks {
-			for _, question := range i.questions(chain, block) {
+			for _, question := range i.questions(path, chain, block) {
 				method, params, _ := strings.Cut(question, " ")
 				answer := port(method, params)
 				result, reason := answer.Get("result"), answer.Get("error.data.reason").Str
 				if result.Type == gjson.Null {
 					i.counts["refused at the port"]++
-					if mustAnswer && answer.Get("error").Exists() && reason != ledger.ReasonNoHistory {
+					isOfOtherParties := strings.Contains(answer.Get("error.message").Str, "is private to")
+					if mustAnswer && answer.Get("error").Exists() && !isOfOtherParties && reason != ledger.ReasonNoHistory {
 						i.Fatalf("%s at %s, %s: %s", party, path, question, answer.Raw)
 					}
 				} else if i.record(result.Raw, party, chain, question, block.Hash()); len(i.changed) > 0 {
@@ -75,7 +79,7 @@ func chainAt(urls func(string) Port, path string) string {
 	return urls(path)("eth_chainId", "[]").Get("result").Str
 }
 
-func (i *indexer) questions(chain string, block *types.Block) (all []string) {
+func (i *indexer) questions(path, chain string, block *types.Block) (all []string) {
 	add := func(format string, values ...any) {
 		if question := fmt.Sprintf(format, values...); chain != "" && crc32.ChecksumIEEE([]byte(chain+question))%i.oneIn == 0 {
 			all = append(all, question)
@@ -87,10 +91,17 @@ func (i *indexer) questions(chain string, block *types.Block) (all []string) {
 	if !strings.HasPrefix(chain, "/") { // elsewhere a block's bloom admits everything while a group is paused
 		add(`eth_getBlockByNumber ["0x%x",true]`, number)
 	}
+	isOfGroup := strings.HasPrefix(path, statedb.GroupPrefix) // the URL that names parties shows their state at all blocks
+	if isOfGroup {
+		add(`eth_getTransactionCount ["%v","0x%x"]`, i.account(3), number)
+	}
 	for _, contract := range append([]common.Address{i.publicBox}, i.contracts...) {
 		add(`eth_getLogs [{"fromBlock":"0x0","toBlock":"0x%x","address":"%v"}]`, number, contract)
 		if chain == "/" {
 			add(`eth_getStorageAt ["%v","0x0","0x%x"]`, contract, number)
+		} else if isOfGroup {
+			code := program.New().Push(contract).Op(vm.EXTCODESIZE, vm.CHAINID, vm.ADD, vm.PUSH0, vm.MSTORE).Return(0, 32)
+			add(`eth_call [{"data":"0x%x"},"0x%x"]`, code.Bytes(), number)
 		}
 	}
 	for _, tx := range block.Transactions() {

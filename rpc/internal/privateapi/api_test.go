@@ -108,6 +108,8 @@ func (x *fakeExecutor) Announced(context.Context, common.Hash) (*wire.Transactio
 	return nil, nil
 }
 
+func (x *fakeExecutor) HolderAfter(g *statedb.Group, _ uint64) (*statedb.Group, error) { return g, nil }
+
 func (x *fakeExecutor) IsNoParty() bool { return false }
 func (x *fakeExecutor) FinalGroupOf(common.Address, uint64) (common.Hash, error) {
 	return common.Hash{}, nil

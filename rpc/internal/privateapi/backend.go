@@ -52,6 +52,7 @@ type groupReader interface {
 	Groups(ctx context.Context, block uint64) ([]*statedb.Group, error)
 	RememberGroup(parties []string) error
 	GroupFacts(parties []string) (contracts int, isFinal bool)
+	HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, error)
 	ChainOf(g *statedb.Group) (statedb.GroupChain, error)
 }
 

@@ -247,14 +247,13 @@ func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumber
 	}
 	// A private contract runs with its own parties. Other code sees the contracts of the transaction's parties.
 	if args.parties != nil && (args.To == nil || !api.isPrivate(*args.To)) {
-		if err := api.resolveNames(ctx, args.parties); err != nil {
-			return nil, nil, err
-		}
-		if call.Parties, err = api.PartiesOfNew(ctx, args.from, args.to); err != nil {
-			return nil, nil, err
+		if u := urlOf(ctx); u != nil && args.GroupChain {
+			call.Parties, err = u.partiesAfter(ctx, view.Block)
+		} else if err = api.resolveNames(ctx, args.parties); err == nil {
+			call.Parties, err = api.PartiesOfNew(ctx, args.from, args.to)
 		}
 	}
-	if args.To == nil {
+	if args.To == nil && err == nil {
 		call.Nonce, err = api.nonceFor(ctx, args) // it gives the new contract its address, which must be free
 	}
 	return &call, view, err

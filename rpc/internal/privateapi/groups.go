@@ -56,6 +56,18 @@ func (u *privateURL) latestGroup(ctx context.Context, patience time.Duration) (*
 	return u.api.GroupWithChainID(ctx, u.groupID, u.api.Block()) // the change may have run meanwhile
 }
 
+// partiesAfter returns the parties whose state the URL shows after a block. Those of a group's URL change over time.
+func (u *privateURL) partiesAfter(ctx context.Context, block uint64) ([]string, error) {
+	g, err := u.latestGroup(ctx, u.api.Patience)
+	if err == nil && u.listed == nil {
+		g, err = u.api.HolderAfter(g, block)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return g.Parties, nil
+}
+
 // awaitChainID refuses while a change waits that may give some parties another chain id, or any parties if none are given.
 func (api *API) awaitChainID(ctx context.Context, patience time.Duration, parties ...string) error {
 	_, err := api.gate.Enter(ctx, api.Block(), ledger.Scope{Change: ledger.MovingChainID(parties...)}, patience)

@@ -119,8 +119,17 @@ func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block 
 		return 0, err
 	}
 	scope := g.nonces()
+	tag, isNumber := block.Number()
 	if api.isPrivate(account) {
 		scope = ledger.Scope{Addresses: []common.Address{account}, ReadsState: true}
+	} else if !isNumber || tag != rpc.LatestBlockNumber && tag != rpc.PendingBlockNumber {
+		view, err := api.enter(ctx, &block, lists)
+		if err == nil {
+			scope.Parties, err = u.partiesAfter(ctx, view.Block)
+		}
+		if err != nil {
+			return 0, err
+		}
 	}
 	view, err := api.enter(ctx, &block, scope)
 	if err != nil {
@@ -128,12 +137,11 @@ func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block 
 	} else if scope.ReadsState {
 		return view.Nonce(account, view.Block)
 	}
-	tag, isNumber := block.Number()
 	s := api.signers.get(g.chainID.Uint64(), account, isNumber && tag < 0)
 	if tag == rpc.PendingBlockNumber && isNumber {
 		return api.pendingNonce(ctx, g, account, s)
 	}
-	nonce, err := view.GroupNonce(g.parties, account, view.Block)
+	nonce, err := view.GroupNonce(scope.Parties, account, view.Block)
 	if nonce == g.firstNonce && s == nil && forksChains(ctx) && !api.isAccount(ctx, account) {
 		return 0, err
 	}

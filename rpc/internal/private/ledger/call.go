@@ -61,18 +61,33 @@ func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint6
 
 // judgeReads applies the gate to the contracts that a call has used, which are known only afterwards.
 func (r *Reader) judgeReads(g *evm.Overlay, block uint64) error {
-	wider, isHeld := r.CurrentHolds().First(block, g.View.Tx.Parties)
+	doubt := r.judgeWider(g.View.Tx.Parties, block)
 	var used []common.Address
 	for address, contract := range g.View.Visible {
 		if contract != nil {
 			used = append(used, address)
 		} else if change, isWaiting := r.changeFor(address, block, g.View.Tx.Parties); isWaiting {
 			return r.agreement.ErrHeld(change)
-		} else if isHeld && !g.View.Tx.IsTrial && g.MayHideContract(address) {
-			return r.agreement.ErrHeld(wider)
+		} else if doubt != nil && !g.View.Tx.IsTrial && g.MayHideContract(address) {
+			return doubt
 		}
 	}
 	return r.agreement.Judge(block, Scope{Addresses: used})
+}
+
+// judgeWider refuses if a group that has at least some parties is held or stopped. It may then have contracts that this node lacks.
+func (r *Reader) judgeWider(parties []string, block uint64) error {
+	r.lock.RLock()
+	defer r.lock.RUnlock()
+	if wider, isHeld := r.holds.First(block, parties); isHeld {
+		return r.agreement.ErrHeld(wider)
+	}
+	for group, first := range r.differing {
+		if first <= block && wire.IsSubset(parties, r.Registry.Standing(group).Parties) {
+			return r.judgeServed(group)
+		}
+	}
+	return nil
 }
 
 // changeFor returns the waiting change that may give some parties a contract at an address.

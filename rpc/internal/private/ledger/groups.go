@@ -62,6 +62,37 @@ func (r *Reader) Groups(ctx context.Context, block uint64) (groups []*statedb.Gr
 
 // GroupWithChainID returns the group that has a chain id after a block. It fails unless this node is a party.
 func (r *Reader) GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
+	g, err := r.anyGroupWith(ctx, chainID, block)
+	if err != nil || !r.CurrentHolds()[wire.PartiesHash(g.Parties)].Covers(block) {
+		return g, err
+	}
+	return r.HolderAfter(g, block) // it may have given the id away in a change that waits
+}
+
+// HolderAfter returns the group that had the present chain id of another after a block. It refuses if this node was no party.
+func (r *Reader) HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, error) {
+	state, done := r.LatestState()
+	defer done()
+	tenures, _, err := state.Tenures(wire.PartiesHash(g.Parties))
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range tenures {
+		if block < t.After || block >= t.Until && t.Until < state.Block {
+			continue
+		} else if t.Group == wire.PartiesHash(g.Parties) {
+			return g, nil
+		}
+		holder := &statedb.Group{ChainID: g.ChainID, FirstNonce: g.FirstNonce}
+		_, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, t.Group[:]), &holder.Parties)
+		if err != nil || wire.Overlaps(holder.Parties, r.manager.LastIdentity().Keys) {
+			return holder, err
+		}
+	}
+	return nil, refusal(ReasonNoHistory, "no group of this node had the chain id %v at block %d", g.ChainID, block)
+}
+
+func (r *Reader) anyGroupWith(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
 	if parties, ok := r.lastParties.Get(chainID); ok {
 		if g, err := r.GroupOf(parties, block); err != nil || g.ChainID.Uint64() == chainID {
 			return g, err
@@ -107,6 +138,7 @@ func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	if err != nil {
 		return statedb.GroupChain{}, err
 	}
+	tenures = tenures[max(0, slices.IndexFunc(tenures, func(t statedb.Tenure) bool { return t.Group == wire.PartiesHash(g.Parties) })):]
 	chain := statedb.GroupChain{ID: g.ChainID.Uint64(), Origin: origin, MovedAt: tenures[0].After}
 	if !r.Registry.Standing(tenures[0].Group).IsFinal() && !r.Journal.IsTagsOnly.Load() {
 		return chain, nil

@@ -89,18 +89,31 @@ func (l *Ledger) CurrentHolds() holds {
 	return l.holds
 }
 
-// holdOf returns the hold that hides an address after a block. A missing payload may create any contract, or bring back one that
-// this node has left. The caller holds the lock.
+// holdOf returns the hold that hides an address after a block. A missing payload may create any contract. One that this node has
+// left comes back only by a change of parties, which payloads without tags make by themselves. The caller holds the lock.
 func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
 	if change, isWaiting := l.changeOf(a, block); isWaiting {
 		return change, true
 	}
 	parties, isKnown := l.Contracts[a]
-	if len(l.holds) == 0 || !isKnown || l.Left[a] {
+	if len(l.holds) == 0 || !isKnown {
 		return l.holds.First(block, nil)
+	} else if !l.Left[a] {
+		h := l.holds[wire.PartiesHash(parties)]
+		return h, h.Covers(block)
 	}
-	h := l.holds[wire.PartiesHash(parties)]
-	return h, h.Covers(block)
+	for _, change := range l.changing {
+		if change.LacksText() && change.Covers(block) {
+			return change, true
+		}
+	}
+	for group, h := range l.holds {
+		g := l.Registry.Standing(group)
+		if h.Covers(block) && !g.NeedsTagsIn(h.At.Block()) && (g.IsFinal() || !l.Journal.IsTagsOnly.Load()) {
+			return h, true
+		}
+	}
+	return FirstWait{}, false
 }
 
 // loadHolds reads the first waiting step of each group, and the changes that wait. The caller holds the lock.

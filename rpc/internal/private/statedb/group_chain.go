@@ -36,8 +36,8 @@ type Tenure struct {
 	After, Until uint64 // blocks
 }
 
-// Tenures returns a group's tenure of its present chain id, and then the earlier ones that this node knows, the latest first.
-// It also returns the id's origin.
+// Tenures returns the tenures of a group's present chain id that this node knows, the latest first, and the id's origin. The latest
+// is another group's if the change that took the id from this one has not run here.
 func (s *State) Tenures(group common.Hash) ([]Tenure, common.Hash, error) {
 	present, err := s.Group(group)
 	if err != nil {
@@ -57,7 +57,7 @@ func (s *State) Tenures(group common.Hash) ([]Tenure, common.Hash, error) {
 	})
 	all = append(all, Tenure{present.Origin, 0, until[present.Origin]}) // an origin is the hash of its first parties, if of any
 	slices.SortStableFunc(all, func(a, b Tenure) int { return cmp.Compare(b.After, a.After) })
-	return all[max(0, slices.IndexFunc(all, func(t Tenure) bool { return t.Group == group })):], present.Origin, err
+	return all, present.Origin, err
 }
 
 func (c GroupChain) groupIn(block uint64) (group common.Hash, isFinal bool) {
