@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -165,11 +166,12 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	httpServer := port.Start(listener)
-	defer func() {
+	closePort := sync.OnceFunc(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 		defer cancel()
 		httpServer.Shutdown(ctx)
-	}()
+	})
+	defer closePort()
 	if !waitUntil(ctx, client.IsUp) {
 		return nil
 	}
@@ -233,6 +235,7 @@ func run(ctx context.Context, o options) error {
 		port.Open()
 		fmt.Printf("INFO ready at http://%s\n", listener.Addr())
 		<-ctx.Done()
+		closePort() // before the stores, which the last requests still read
 	}
 	return nil
 }

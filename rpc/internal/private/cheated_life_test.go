@@ -492,9 +492,11 @@ func (l *life) checkWayOut() {
 		for _, x := range l.honest() {
 			held := x.Status().Held
 			if i := slices.IndexFunc(held, func(h changes.Hold) bool {
-				return h.CanVoid && h.Cause != statedb.CauseState && slices.Contains(h.Parties, cheat)
+				return h.CanVoid && !h.HasApproved && h.Cause != statedb.CauseState && slices.Contains(h.Parties, cheat)
 			}); i >= 0 {
-				x.Void(l.Context(), held[i].ID, true) // the vote about the other cheat may have ended the hold
+				if _, err := x.Void(l.Context(), held[i].ID, true); err != nil { // the vote about the other cheat may have ended the hold
+					l.Log(err)
+				}
 				l.counts["last votes"]++
 			}
 			l.commit(l.honest()...)

@@ -286,3 +286,17 @@ func TestStrangerCannotHoldAContractThatWasLeft(t *testing.T) {
 		t.Error(answer.Raw)
 	}
 }
+
+func TestReturnedPartyRefusesTheTimeOfItsAbsence(t *testing.T) {
+	t.Parallel()
+	c, contract, _, before := logger(t, abc)
+	c.change(c.nodes, "A", removing("C", contract))
+	away := c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("C", contract))
+	for block, reason := range map[uint64]string{before: "", away: ledger.ReasonNoHistory, c.commit(c.all()...): ""} {
+		answer := c.portOf(c.nodes["C"])("eth_getCode", fmt.Sprintf(`["%v","0x%x"]`, contract, block))
+		if answer.Get("error.data.reason").Str != reason {
+			t.Errorf("block %d: %s", block, answer.Raw)
+		}
+	}
+}

@@ -257,3 +257,15 @@ func TestGroupsURLNumbersLogsInOrderWhateverOtherGroupsDo(t *testing.T) {
 		}
 	}
 }
+
+func TestGroupsURLDeniesNoBlockWhileTheNodeSyncs(t *testing.T) {
+	t.Parallel()
+	for state, reason := range map[string]string{"current": "", "syncing": "syncing"} {
+		s := serve(t, state)
+		for method, params := range map[string]string{"eth_getBlockByNumber": `["0xffff",false]`, "eth_getBlockReceipts": `["0xffff"]`} {
+			if answer := s.ask(s.GroupPath, method, params); answer.Get("error.data.reason").Str != reason {
+				t.Error(state, method, answer.Raw)
+			}
+		}
+	}
+}

@@ -133,8 +133,8 @@ def _show(overview: Overview, *, is_first_page: bool) -> None:
             warn(warning)
     for group in overview.not_final:
         warn(group.text)
-    for error in overview.unreachable.values():
-        warn(f"contracts may be missing: {error}")
+    for reason in (*overview.paused, *overview.unreachable.values()):
+        warn(f"contracts may be missing: {reason}")
 
 
 def _state(contract: Contract) -> str:

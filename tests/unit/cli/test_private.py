@@ -372,6 +372,12 @@ def test_list_says_who_must_upgrade(bank: FakeParties, command: Command) -> None
     assert (shown["contracts"][0]["state"], shown["contracts"][0]["final"]) == ("held", False)
 
 
+def test_list_warns_of_a_paused_group_whose_contracts_the_node_lacks(bank: FakeParties, command: Command) -> None:
+    bank.nodes["node1"].answers["quorumkit_privateStatus"] = {"held": [{"text": "the group is paused"}]}
+    assert command("list node1").err == "warning: contracts may be missing: on node1, the group is paused\n"
+    assert command("list node1 --json").json["paused"] == ["on node1, the group is paused"]
+
+
 def test_list_shows_which_groups_are_final(bank: FakeParties, command: Command) -> None:
     bank.found(77, "node1", "node2")
     bank.found(78, "node1", "node3")

@@ -93,12 +93,20 @@ func (a *Agreement) judgeFormerGroups(contract common.Address, first, block uint
 	return err
 }
 
-// judgeHistory refuses to show a contract as empty for the time before this node got it.
+// judgeHistory refuses to show a contract as empty for the time before this node got it, or as it left it if it has returned since.
 func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 	if block >= a.Head.Number {
 		return nil
 	}
-	if existed, err := statedb.NewState(a.Store.Db, block).Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
+	then := statedb.NewState(a.Store.Db, block)
+	if hadLeft, err := then.Has(statedb.Key(statedb.LeftKey, contract[:])); hadLeft || err != nil {
+		_, returned, failure := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.OnTrustKey, contract[:]), a.Head.Number)
+		if err = cmp.Or(err, failure); err == nil && returned > block {
+			err = refusal(ReasonNoHistory, "this node was no party of the private contract %v at block %d, and has returned since", contract, block)
+		}
+		return err
+	}
+	if existed, err := then.Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
 		return err
 	}
 	first, err := statedb.FirstBlockOf(a.Store.Db, contract)

@@ -214,10 +214,13 @@ class _Finder:
             return decision
         if self.unread:
             raise NodeError(self.unread[0], hint="see `quorumkit status`, and repeat the command")
-        raise UsageError(
-            f"no open decision has the id {name!r}; it may have ended, or expired",
-            hint="see the open decisions: quorumkit votes",
-        )
+        hint = "see the open decisions: quorumkit votes"
+        if name.lower().startswith("void-"):
+            hint += (
+                ". If another party keeps waiting for this vote, your node may have run the transaction and lost its "
+                "payload. It gets the vote once `quorumkit node repair NODE private-state` has given up that result"
+            )
+        raise UsageError(f"no open decision has the id {name!r}; it may have ended, or expired", hint=hint)
 
     async def _read(self, what: str, ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> dict[str, T]:
         found = await self._nodes.each(ask, names)

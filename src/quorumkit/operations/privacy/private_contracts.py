@@ -168,6 +168,8 @@ class Overview:
     all_groups: tuple[Group, ...] = ()
     """Groups without their contracts, for a page that may have no contract of some groups."""
     not_final: tuple[NotFinal, ...] = ()
+    paused: tuple[str, ...] = ()
+    """A sentence for each group that is paused on a node, which may therefore lack some of its contracts."""
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -176,6 +178,7 @@ class Overview:
             "changes": [asdict(proposal) for proposal in self.pending],
             "unreachable": dict(self.unreachable),
             "not_final": [asdict(group) for group in self.not_final],
+            "paused": [*self.paused],
             "next": self.next,
         }
 
@@ -362,6 +365,7 @@ class _Answers:
     block: int
     is_behind: bool
     not_final: list[dict[str, Any]]
+    paused: list[str]
 
 
 async def _ask(name: str, rpc: Rpc, page: Page | None, *, is_behind: bool) -> _Answers:
@@ -383,10 +387,11 @@ async def _ask(name: str, rpc: Rpc, page: Page | None, *, is_behind: bool) -> _A
     except RpcError as error:
         if not is_unknown_method(error):  # earlier releases have it only on the socket
             raise
-        return _Answers(members, contracts, proposals, groups, block, is_behind, [])
+        return _Answers(members, contracts, proposals, groups, block, is_behind, [], [])
     with expecting(name):
         is_behind, not_final = bool(status.get("behind")), status.get("notFinal") or []
-    return _Answers(members, contracts, proposals, groups, block, is_behind, not_final)
+        paused = [f"on {name}, {hold['text']}" for hold in status.get("held") or ()]
+    return _Answers(members, contracts, proposals, groups, block, is_behind, not_final, paused)
 
 
 async def _contracts_of(rpc: Rpc, after: str | None, count: int) -> list[dict[str, Any]]:
@@ -429,6 +434,7 @@ def _combine(answers: Mapping[str, _Answers], unreachable: Mapping[str, str]) ->
         {with_checksum(address): _proposal(known, each, warnings[address]) for address, each in proposals.items()},
         known,
         unreachable,
+        paused=tuple(text for answer in answers.values() for text in answer.paused),
         not_final=tuple(
             NotFinal(parties_with(known, keys), parties_with(known, each["outdated"]), each["text"])
             for keys, each in not_final.items()

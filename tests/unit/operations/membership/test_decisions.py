@@ -124,6 +124,7 @@ def test_members_decide_one_after_the_other(case, create):
         assert "passed already" in world.run("node1", f"votes approve {name}")
         assert "cannot be declined any more" in world.run("node1", f"votes decline {name}", code=2)
     assert "no open decision has the id" in world.run("node4", f"votes approve x{name}", code=2)
+    assert "node repair NODE private-state" in world.run("node4", "votes approve void-97f534e7cd64", code=2)
 
 
 @pytest.mark.parametrize("method", ["node_rules", "node_replacements"])
