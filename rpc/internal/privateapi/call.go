@@ -64,10 +64,30 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	if hasRecipients && req.Method == "eth_estimateGas" {
 		return runPrivately, nil
 	}
-	if req.NumParams() > 2 && api.hasPrivateOverrides(req, url != nil) {
+	usual, err := api.routeByRecipient(req, hasRecipients, runPrivately)
+	if req.NumParams() <= 2 {
+		return usual, err
+	}
+	// A call that changes the state of a private contract first is private. At a private URL, so is code that it brings along.
+	args, block, decodeErr := decodeCall(req)
+	if decodeErr != nil || args.To == nil || len(args.Overrides) == 0 {
+		return usual, err
+	} else if url != nil && args.Overrides.HasCode(*args.To) {
 		return runPrivately, nil
 	}
-	if to := common.HexToAddress(first.Get("to").Str); to != multicall3 && api.public.Contains(to) && !api.isPrivate(to) {
+	return func(ctx context.Context) (any, error) {
+		if _, err := api.enter(ctx, block, addresses(slices.Collect(maps.Keys(args.Overrides))...)); err == nil {
+			return runPrivately(ctx)
+		} else if err != ledger.ErrPublic || usual == nil {
+			return nil, passPublic(err)
+		}
+		return usual(ctx)
+	}, err
+}
+
+// routeByRecipient is routeCall for a call whose overrides do not make it private.
+func (api *API) routeByRecipient(req *jsonrpc.Request, hasRecipients bool, runPrivately methods.Handler) (methods.Handler, error) {
+	if to := common.HexToAddress(req.FirstParam().Get("to").Str); to != multicall3 && api.public.Contains(to) && !api.isPrivate(to) {
 		return nil, nil // most calls end here, before they are decoded
 	}
 	var call struct {
@@ -93,16 +113,6 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 		return api.routeMulticall(data, runPrivately), nil
 	}
 	return api.routeContract(*call.To, runPrivately), nil
-}
-
-// hasPrivateOverrides reports whether a call changes the state of a private contract first. At a private URL, code that the call
-// brings along for its recipient counts as private too.
-func (api *API) hasPrivateOverrides(req *jsonrpc.Request, isPrivateURL bool) bool {
-	args, _, err := decodeCall(req)
-	if err != nil || args.To == nil {
-		return false
-	}
-	return isPrivateURL && args.Overrides.HasCode(*args.To) || slices.ContainsFunc(slices.Collect(maps.Keys(args.Overrides)), api.isPrivate)
 }
 
 // needsGethCheck reports whether a call has parts that geth may refuse, and that the executor does not look at.

@@ -40,11 +40,8 @@ func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Dura
 	if v.group, err = u.latestGroup(ctx, patience); err != nil {
 		return v, err
 	}
-	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties}, patience); err != nil {
-		return v, err
-	}
-	if v.chain, err = u.api.ChainOf(v.group); err == nil {
-		_, err = u.api.gate.Enter(ctx, block, ledger.Scope{Chain: &v.chain}, 0)
+	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties, WholeChain: true}, patience); err == nil {
+		v.chain, err = u.api.ChainOf(v.group)
 	}
 	return v, err
 }

@@ -166,6 +166,16 @@ func (g *Overlay) MayHideContract(a common.Address) bool {
 	return a != g.View.Tx.From && !slices.Contains(g.precompiles, a) && !g.View.created[a] && (public == nil || public.Nonce == 0)
 }
 
+// ReadsWider reports whether the result depends on what a group with more parties has at some address.
+func (g *Overlay) ReadsWider() bool {
+	for address, contract := range g.View.Visible {
+		if contract != nil && contract.Parties != g.View.group || contract == nil && g.MayHideContract(address) {
+			return true
+		}
+	}
+	return false
+}
+
 // ancestors yields the creator of a new contract, then that creator's creator if it is new too, and so on.
 func (g *Overlay) ancestors(a common.Address) iter.Seq[common.Address] {
 	return func(yield func(common.Address) bool) {

@@ -211,12 +211,16 @@ var errNeedsHeld = errors.New("the transaction reads a group that is paused")
 func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender string) error {
 	group, before := wire.PartiesHash(t.Parties), r.State.Changes
 	notices, err := r.openNotices(c, t)
-	r.machine.Check = nil
-	if wider, isHeld := r.held.First(r.block.Number(), t.Parties); isHeld || len(r.changing)+len(notices) > 0 {
+	wider, isHeld := r.held.First(r.block.Number(), t.Parties)
+	mayWait, readsWider := isHeld || len(r.changing)+len(notices) > 0, false
+	if mayWait {
 		before = maps.Clone(before)
-		r.machine.Check = func(g *evm.Overlay) error {
-			return cmp.Or(r.checkReads(g, wider), r.checkNotices(notices, t, g.View.Visible))
+	}
+	r.machine.Check = func(g *evm.Overlay) error {
+		if readsWider = g.ReadsWider(); !mayWait {
+			return nil
 		}
+		return cmp.Or(r.checkReads(g, wider), r.checkNotices(notices, t, g.View.Visible))
 	}
 	r.machine.Tracer = r.tracers[c.Tx.Hash()]
 	delete(r.tracers, c.Tx.Hash())
@@ -238,7 +242,9 @@ func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender str
 		return err
 	}
 	if t.Version >= wire.Version4 {
-		receipt.Group = group
+		if receipt.Group = group; readsWider {
+			r.State.SetFlag(statedb.Key(statedb.ReadsKey, group[:]), true)
+		}
 	}
 	r.Receipts, r.Executed = append(r.Receipts, receipt), append(r.Executed, statedb.Executed{Placed: &ran, Receipt: receipt})
 	return nil

@@ -72,7 +72,7 @@ func (r *Reader) judgeReads(g *evm.Overlay, block uint64) error {
 			return doubt
 		}
 	}
-	return r.agreement.Judge(block, Scope{Addresses: used})
+	return r.agreement.Judge(block, Scope{Addresses: used, ReadsState: true})
 }
 
 // judgeWider refuses if a group that has at least some parties is held or stopped. It may then have contracts that this node lacks.
@@ -90,12 +90,16 @@ func (r *Reader) judgeWider(parties []string, block uint64) error {
 	return nil
 }
 
-// changeFor returns the waiting change that may give some parties a contract at an address.
+// changeFor returns a waiting change that may give some parties a contract at an address.
 func (l *Ledger) changeFor(a common.Address, block uint64, parties []string) (FirstWait, bool) {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
-	change, isWaiting := l.changeOf(a, block)
-	return change, isWaiting && wire.IsSubset(parties, change.After)
+	for _, change := range l.changing {
+		if change.Covers(block) && change.Names(a) && wire.IsSubset(parties, change.After) {
+			return change, true
+		}
+	}
+	return FirstWait{}, false
 }
 
 // Trace runs the private transactions of a block again, with the tracers that are given by their markers' hashes. A tracer

@@ -134,12 +134,12 @@ func (r *Reader) GroupNonce(parties []string, account common.Address, block uint
 func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	state, done := r.LatestState()
 	defer done()
-	tenures, origin, err := state.Tenures(wire.PartiesHash(g.Parties))
+	tenures, _, err := state.Tenures(wire.PartiesHash(g.Parties))
 	if err != nil {
 		return statedb.GroupChain{}, err
 	}
 	tenures = tenures[max(0, slices.IndexFunc(tenures, func(t statedb.Tenure) bool { return t.Group == wire.PartiesHash(g.Parties) })):]
-	chain := statedb.GroupChain{ID: g.ChainID.Uint64(), Origin: origin, MovedAt: tenures[0].After}
+	chain := statedb.GroupChain{ID: g.ChainID.Uint64()}
 	if !r.Registry.Standing(tenures[0].Group).IsFinal() && !r.Journal.IsTagsOnly.Load() {
 		return chain, nil
 	}

@@ -27,8 +27,8 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 	if err == nil && scope.Change != nil {
 		err = a.judgeChanges(block, scope.Change)
 	}
-	if err == nil && scope.Chain != nil {
-		err = a.judgeFormerChain(scope.Chain, block)
+	if err == nil && (scope.WholeChain || scope.OnlyNonces) {
+		err = a.judgeFormerHolders(scope.Parties, block, scope.OnlyNonces)
 	}
 	if err == nil && scope.BeforeImport {
 		err = a.judgeImports(scope.Addresses)

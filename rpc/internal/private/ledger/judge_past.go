@@ -48,19 +48,29 @@ func (a *Agreement) judgeChanges(block uint64, selects ChangeFilter) error {
 func (a *Agreement) judgeFormer(group common.Hash, until uint64) error {
 	if h := a.holds[group]; h.Covers(until) {
 		return a.ErrHeld(h)
-	} else if a.differing[group] <= until {
+	} else if first, isStopped := a.differing[group]; !isStopped || first <= until {
 		return a.judgeServed(group)
 	}
 	return nil
 }
 
-// judgeFormerChain judges the groups that have had a chain id before the present one, or may have.
-func (a *Agreement) judgeFormerChain(chain *statedb.GroupChain, block uint64) error {
-	err := a.judgeChanges(block, func(change statedb.Waiting) bool {
-		return change.At.Block() < chain.MovedAt && (change.Origin == chain.Origin || change.LacksText())
-	})
-	for i := 1; err == nil && i < len(chain.Eras); i++ {
-		err = a.judgeFormer(chain.Eras[i].Group, min(block, chain.Eras[i-1].After))
+// judgeFormerHolders judges the groups that have had the chain id of some parties before them, or may have. The nonces come with
+// the id, so only the guard can cast doubt on them.
+func (a *Agreement) judgeFormerHolders(parties []string, block uint64, onlyNonces bool) error {
+	if len(a.differing) == 0 && (onlyNonces || len(a.holds)+len(a.changing) == 0) {
+		return nil
+	}
+	tenures, origin, err := statedb.NewState(a.Store.Db, a.Head.Number).Tenures(wire.PartiesHash(parties))
+	if err == nil && !onlyNonces {
+		err = a.judgeChanges(block, func(change statedb.Waiting) bool {
+			return change.At.Block() < tenures[0].After && (change.Origin == origin || change.LacksText())
+		})
+	}
+	for i := 1; err == nil && i < len(tenures); i++ {
+		until := min(block, tenures[i].Until, tenures[i-1].After)
+		if err = a.judgeFormer(tenures[i].Group, until); onlyNonces && ReasonOf(err) == ReasonHeld {
+			err = nil
+		}
 	}
 	return err
 }

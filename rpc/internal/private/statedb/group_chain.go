@@ -15,10 +15,9 @@ import (
 // Once a group is final, its chain has only its own logs beside the public ones. So no other group can hold it back, or change
 // the indexes of its logs.
 type GroupChain struct {
-	ID      uint64
-	Eras    []Era       // the latest first
-	Origin  common.Hash // from which the id follows
-	MovedAt uint64      // the block in which the present group got it from another, or 0
+	ID   uint64
+	Eras []Era // the latest first
+
 }
 
 // An Era is a time in which a final group has had the chain id.

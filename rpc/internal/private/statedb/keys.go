@@ -21,6 +21,7 @@ const (
 	LeftKey      = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
 	EffectKey    = 'f' // Proposal.ID, block: effect of a change of version 4
 	AnnouncedKey = 'v' // AnnouncedName, block: the announcement
+	ReadsKey     = 'R' // hash of parties, block: set if one of their transactions has looked for a contract of a wider group
 	OnTrustKey   = 'z' // address, block: the witnesses, if this node has only their word that the contract was ever created
 
 	SumKey      = 'l' // address: the sum behind the contract's latest digest

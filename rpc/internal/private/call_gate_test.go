@@ -1,0 +1,171 @@
+package private
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/core/vm/program"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+var sizeReader = creationOf(vm.PUSH0, vm.CALLDATALOAD, vm.EXTCODESIZE, vm.PUSH0, vm.MSTORE, vm.PUSH1, 32, vm.PUSH0, vm.RETURN)
+
+// A call to a public contract overrides a slot of a private one, and therefore sees it. The node then loses its payloads.
+func TestCallWithOverridesWhileTheNodeRecovers(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	contract, reader := c.contracts[2], crypto.CreateAddress(c.account(1), c.nonces[c.account(1)])
+	c.public(1, nil, program.New().ReturnViaCodeCopy(program.New().StaticCall(nil, contract, 0, 32, 0, 32).Return(0, 32).Bytes()).Bytes())
+	c.set(a, 0, contract, 0, 42, "B")
+	block := c.commit(c.all()...)
+	call := fmt.Sprintf(`[{"to":"%v"},"0x%x",{"%v":{"stateDiff":{"%v":"%v"}}}]`, reader, block, contract, common.Hash{9}, common.Hash{9})
+	c.wantNoOtherAnswersAfterRestore("B", "/", [][3]string{{"eth_call", call, "result"}})
+}
+
+// The guard stops the group that had the chain id when a user signed a transaction.
+func TestGuardCoversTheNoncesOfAFormerGroup(t *testing.T) {
+	t.Parallel()
+	c, contract, _, _ := logger(t, abd)
+	g := c.groupAt(c.nodes["A"], abd)
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, []byte{7})
+	marker := c.relay(c.nodes["A"], signed, abd)
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", removing("D", contract))
+	block := c.commit(c.all()...)
+	ask := func(at string) string {
+		return OpenPort(t, c.nodes["B"], c.geth, g.Path())("eth_getTransactionCount", fmt.Sprintf(`["%v","%s"]`, c.account(3), at)).Get("result").Str
+	}
+	first := ask("latest")
+	if first != hexutil.EncodeUint64(g.FirstNonce+1) {
+		t.Fatal("the scene is wrong:", first)
+	}
+	c.edit("B", func(m *fakeManager) {
+		m.payloads, m.isCutOff = maps.Clone(m.payloads), true
+		for hash, payload := range m.payloads {
+			if call := wire.Decode(payload.Payload); call != nil && len(call.Signed) > 0 {
+				damaged := *payload
+				call.Signed = append([]byte{}, call.Signed...)
+				call.Signed[len(call.Signed)-1] ^= 1
+				damaged.Payload, _ = call.Encode()
+				m.payloads[hash] = &damaged
+			}
+		}
+	})
+	b := c.rebuild("B")
+	c.commit(b)
+	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, marker)); answer.Get("error.data.reason").Str != "stopped" {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	for _, at := range []string{hexutil.EncodeUint64(block), "latest", "pending"} {
+		if now := ask(at); now != "" && now != first {
+			t.Errorf("the nonce at %s was %s, and is %s", at, first, now)
+		}
+	}
+}
+
+// As TestGuardCoversAContractThatHasVanished, but the contract has got the reader's other party since its creation.
+func TestGuardCoversAVanishedContractThatHasMoved(t *testing.T) {
+	t.Parallel()
+	c, _, _, _ := logger(t, abd)
+	a := c.nodes["A"]
+	_, reader := c.private(c.nodes["B"], 0, nil, sizeReader, "C")
+	c.commit(c.all()...)
+	code := append(append([]byte{}, box...), 0xfe, 0xfe)
+	tx, wider := c.private(a, 0, nil, code, abd...)
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("C", wider))
+	block := c.commit(c.all()...)
+	call := fmt.Sprintf(`[{"to":"%v","data":"%v"},"0x%x"]`, reader, common.BytesToHash(wider[:]), block)
+	first := c.portOf(c.nodes["B"])("eth_call", call).Get("result").Str
+	port := c.portOf(c.stopByShorterCall(tx, code))
+	now := port("eth_call", call)
+	if now.Get("result").Exists() && now.Get("result").Str != first {
+		t.Errorf("the call at block %d has returned %s, and now returns %s", block, first, now.Get("result").Str)
+	}
+}
+
+// A contract of A and B gets D, and then C. A contract of B and C reads it. B is restored, and lacks only the creation's payload.
+func TestCallBehindTwoChangesThatWait(t *testing.T) {
+	t.Parallel()
+	for name, steps := range map[string][][]string{"one change, as a control": {{"C", "D"}}, "two changes": {{"D"}, {"C"}}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c, _, _, _ := logger(t, ab)
+			a, keeps := c.nodes["A"], false
+			_, reader := c.private(c.nodes["B"], 0, nil, sizeReader, "C")
+			c.commit(c.all()...)
+			code := slices.Concat(box, []byte{0xfe, 0xfe})
+			_, contract := c.private(a, 0, nil, code, "B")
+			c.commit(c.all()...)
+			for _, added := range steps {
+				c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Add: added, KeepChainID: &keeps})
+				c.commit(c.all()...)
+			}
+			block := c.commit(c.all()...)
+			c.edit("B", func(m *fakeManager) {
+				kept := maps.Clone(m.payloads)
+				for hash, payload := range kept {
+					if call := wire.Decode(payload.Payload); call != nil && slices.Equal(call.Data, code) {
+						delete(kept, hash)
+					}
+				}
+				c.backups["B"] = backup{"", kept}
+			})
+			call := fmt.Sprintf(`[{"to":"%v","data":"%v"},"%%s"]`, reader, common.BytesToHash(contract[:]))
+			c.wantNoOtherAnswersAfterRestore("B", "/", [][3]string{
+				{"eth_call", fmt.Sprintf(call, hexutil.EncodeUint64(block)), "result"},
+				{"eth_call", fmt.Sprintf(call, "latest"), "result"},
+			})
+		})
+	}
+}
+
+// D withholds a creation. A call to a public contract overrides a slot of that contract, and reads another one.
+func TestCallWithOverridesWhileACreationIsWithheld(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	reader := crypto.CreateAddress(c.account(1), c.nonces[c.account(1)])
+	c.public(1, nil, sizeReader)
+	var contract common.Address
+	c.withholding("D", []string{"A"}, func() { _, contract = c.private(d, 0, nil, box, "A", "B") })
+	block := c.commit(c.all()...)
+	call := fmt.Sprintf(`[{"to":"%v","data":"%v"},"0x%x",{"%v":{"stateDiff":{"%v":"%v"}}}]`,
+		reader, common.BytesToHash(contract[:]), block, contract, common.Hash{9}, common.Hash{9})
+	first := c.portOf(a)("eth_call", call).Get("result").Str
+	c.deliver("D", "A")
+	c.untilFree(a)
+	if now := c.portOf(a)("eth_call", call).Get("result").Str; first != "" && now != first {
+		t.Errorf("the call at block %d has returned %s, and now returns %s", block, first, now)
+	}
+}
+
+// The guard has stopped a group on B, where one of its contracts has vanished. A new transaction of a smaller group reads that.
+func TestTransactionThatReadsAStoppedGroupHasOneReceipt(t *testing.T) {
+	t.Parallel()
+	c, _, _, _ := logger(t, abd)
+	a := c.nodes["A"]
+	// It logs as many bytes as the code at an address has.
+	_, reader := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.CALLDATALOAD, vm.EXTCODESIZE, vm.PUSH0, vm.LOG0), "B")
+	c.commit(c.all()...)
+	_, wider := c.private(a, 0, nil, box, abd...)
+	c.commit(c.all()...)
+	b := c.damageLastPayload("B", []byte{byte(vm.INVALID)})
+	c.edit("B", func(m *fakeManager) { m.isCutOff = false })
+	tx, _ := c.private(a, 0, &reader, common.BytesToHash(wider[:]).Bytes(), "B")
+	c.commit(c.all()...)
+	port, hash := c.portOf(b), fmt.Sprintf(`["%v"]`, tx)
+	atA, atB := c.portOf(a)("eth_getTransactionReceipt", hash), port("eth_getTransactionReceipt", hash)
+	if answer := port("eth_getCode", fmt.Sprintf(`["%v","latest"]`, wider)); answer.Get("error.data.reason").Str != "stopped" || !atA.Get("result.logs.0").Exists() {
+		t.Fatal("the scene is wrong:", answer.Raw, atA.Raw)
+	}
+	if want, got := atA.Get("result.logs.0.data").Str, atB.Get("result.logs.0.data").Str; atB.Get("result.status").Exists() && got != want {
+		t.Errorf("the log has %d bytes at A, and %d at B", len(want)/2-1, len(got)/2-1)
+	}
+}
