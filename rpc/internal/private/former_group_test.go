@@ -300,3 +300,30 @@ func TestReturnedPartyRefusesTheTimeOfItsAbsence(t *testing.T) {
 		}
 	}
 }
+
+// C leaves a contract and returns to it, with no write in between. After a restore it lacks the text of the first change for a while.
+func TestReturnWaitsForAChangeWhoseTextIsLost(t *testing.T) {
+	t.Parallel()
+	c, contract, _, _ := logger(t, abc)
+	keeps := false
+	c.backUp("C")
+	var kept, older map[string]*tm.Payload
+	c.edit("C", func(m *fakeManager) { kept = maps.Clone(m.payloads) })
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: []string{"C"}, KeepChainID: &keeps})
+	c.edit("C", func(m *fakeManager) { older = maps.Clone(m.payloads) })
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Add: []string{"C"}, KeepChainID: &keeps})
+	c.commit(c.all()...)
+	c.edit("C", func(m *fakeManager) {
+		newer := maps.Clone(m.payloads)
+		maps.DeleteFunc(newer, func(hash string, _ *tm.Payload) bool { return older[hash] != nil && kept[hash] == nil })
+		c.backups["C"] = backup{c.backups["C"].store, newer}
+	})
+	x := c.restore("C")
+	c.commit(x)
+	c.deliver("A", "C")
+	c.untilFree(x)
+	c.wantNoAlarm(x)
+	if want, got := c.digests(c.nodes["A"])[contract], c.digests(x)[contract]; want != got {
+		t.Errorf("the digest is %v at A, and %v at C", want, got)
+	}
+}

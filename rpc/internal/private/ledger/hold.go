@@ -33,9 +33,11 @@ func (all waitingChanges) MayTake(a common.Address, t *wire.Transaction) bool {
 	})
 }
 
-// HaveBefore reports whether one of the changes before a position names a contract of a proposal.
+// HaveBefore reports whether one of the changes before a position names a contract of a proposal, or may.
 func (all waitingChanges) HaveBefore(at wire.Position, p *wire.Proposal) bool {
-	return slices.ContainsFunc(all, func(change FirstWait) bool { return change.At < at && slices.ContainsFunc(p.Contracts, change.Names) })
+	return slices.ContainsFunc(all, func(change FirstWait) bool {
+		return change.At < at && (change.LacksText() || slices.ContainsFunc(p.Contracts, change.Names))
+	})
 }
 
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.

@@ -11,7 +11,8 @@ import (
 )
 
 // A contract or a chain id can have belonged to other groups of this node. The store shows which, as far as their changes of parties
-// have run. A change that has not run is in the list of those that wait, even if the node lacks its text. So the gate asks these two.
+// have run. A change that has not run is in the list of those that wait, even if the node lacks its text. The changes of one contract
+// run in order, but a chain id can come back with other contracts while the change that took it away still waits.
 // The caller of all methods here holds the locks.
 
 // A ChangeFilter selects the waiting changes of parties that may alter the answer to a request.
@@ -75,21 +76,13 @@ func (a *Agreement) judgeFormerHolders(parties []string, block uint64, onlyNonce
 	return err
 }
 
-// judgeFormerGroups judges the groups that have had a contract from the first block to another, or may have. A group that the guard
-// has stopped counts for later blocks too, as the contract's state comes from it. It has had the contract for the transactions of
-// the block in which it gave it away.
-func (a *Agreement) judgeFormerGroups(contract common.Address, first, block uint64) error {
-	if len(a.holds)+len(a.changing)+len(a.differing) == 0 {
+// judgeFormerGroups judges the group that had a contract after a block. If the guard has stopped any group, it judges the earlier
+// ones too. A group that has given a contract away has still had it for the transactions of that block.
+func (a *Agreement) judgeFormerGroups(contract common.Address, block uint64) error {
+	if len(a.holds)+len(a.differing) == 0 {
 		return nil
 	}
-	// Only a handover lets a contract pass a change that waits.
-	_, handedOver, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.OnTrustKey, contract[:]), a.Head.Number)
-	if err == nil && first < handedOver {
-		err = a.judgeChanges(block, func(change statedb.Waiting) bool {
-			return change.At.Block() < handedOver && (change.Names(contract) || change.LacksText())
-		})
-	}
-	for at, until := block, block; err == nil; {
+	for at, until := block, block; ; {
 		then, err := statedb.NewState(a.Store.Db, at).Account(contract)
 		if then == nil || err != nil {
 			return err
@@ -100,7 +93,6 @@ func (a *Agreement) judgeFormerGroups(contract common.Address, first, block uint
 		}
 		at, until = since-1, since
 	}
-	return err
 }
 
 // judgeHistory refuses to show a contract as empty for the time before this node got it, or as it left it if it has returned since.
