@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 var sizeReader = creationOf(vm.PUSH0, vm.CALLDATALOAD, vm.EXTCODESIZE, vm.PUSH0, vm.MSTORE, vm.PUSH1, 32, vm.PUSH0, vm.RETURN)
@@ -168,4 +169,123 @@ func TestTransactionThatReadsAStoppedGroupHasOneReceipt(t *testing.T) {
 	if want, got := atA.Get("result.logs.0.data").Str, atB.Get("result.logs.0.data").Str; atB.Get("result.status").Exists() && got != want {
 		t.Errorf("the log has %d bytes at A, and %d at B", len(want)/2-1, len(got)/2-1)
 	}
+}
+
+// The guard has stopped the former holder of a chain id on B, where a user's nonce is now wrong. The user sends the next transaction.
+func TestSignedTransactionAfterAStoppedHolderHasOneReceipt(t *testing.T) {
+	t.Parallel()
+	c, contract, _, _ := logger(t, abd)
+	a := c.nodes["A"]
+	g := c.groupAt(a, abd)
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, []byte{7})
+	marker := c.relay(a, signed, abd)
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", removing("D", contract))
+	c.commit(c.all()...)
+	c.edit("B", func(m *fakeManager) {
+		m.payloads, m.isCutOff = maps.Clone(m.payloads), true
+		for hash, payload := range m.payloads {
+			if call := wire.Decode(payload.Payload); call != nil && len(call.Signed) > 0 {
+				damaged := *payload
+				call.Signed = append([]byte{}, call.Signed...)
+				call.Signed[len(call.Signed)-1] ^= 1
+				damaged.Payload, _ = call.Encode()
+				m.payloads[hash] = &damaged
+			}
+		}
+	})
+	b := c.rebuild("B")
+	c.commit(b)
+	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, marker)); answer.Get("error.data.reason").Str != "stopped" {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	c.edit("B", func(m *fakeManager) { m.isCutOff = false })
+	signed, _ = c.signWith(g.ChainID, g.FirstNonce+1, &contract, []byte{8})
+	next := c.relay(a, signed, ab)
+	c.commit(c.all()...)
+	atA, atB := c.statusAt(c.portOf(a), next), c.statusAt(c.portOf(b), next)
+	if atA != "0x1" {
+		t.Fatal("the scene is wrong:", atA)
+	}
+	if atB != "" && atB != atA {
+		t.Errorf("the status is %s at A, and %s at B: %s", atA, atB, c.receipt(b, next).Reason)
+	}
+}
+
+// D pauses its own group with A. A call to a contract of A and B overrides the balance of an unused account.
+func TestStrangerCannotHoldACallWithOverrides(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, own := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	from := common.Address{0xab, 0xcd}
+	plain := fmt.Sprintf(`[{"from":"%v","to":"%v","data":"%v"},"latest"`, from, c.contracts[2], common.Hash{})
+	funded := plain + fmt.Sprintf(`,{"%v":{"balance":"0xffff"}}]`, from)
+	port := c.portOf(a)
+	if answer := port("eth_call", funded); !answer.Get("result").Exists() {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	c.withheldWrite(own)
+	c.commit(c.all()...)
+	if answer := port("eth_call", plain+"]"); !answer.Get("result").Exists() {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	if answer := port("eth_call", funded); !answer.Get("result").Exists() {
+		t.Error(answer.Raw)
+	}
+}
+
+// A call at a fixed block overrides an empty address. D creates a private contract there afterwards.
+func TestLaterContractKeepsAnOldCallWithOverrides(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	reader := crypto.CreateAddress(c.account(1), c.nonces[c.account(1)])
+	c.public(1, nil, sizeReader)
+	block := c.commit(c.all()...)
+	later := crypto.CreateAddress(c.account(0), c.nonces[c.account(0)])
+	call := fmt.Sprintf(`[{"to":"%v","data":"%v"},"0x%x",{"%v":{"balance":"0x1"}}]`, reader, common.BytesToHash(c.contracts[2][:]), block, later)
+	first := c.portOf(a)("eth_call", call).Get("result").Str
+	if _, created := c.private(d, 0, nil, box, "A"); created != later || first == "" {
+		t.Fatal("the scene is wrong:", first)
+	}
+	c.commit(c.all()...)
+	if now := c.portOf(a)("eth_call", call).Get("result").Str; now != "" && now != first {
+		t.Errorf("the call at block %d has returned %s, and now returns %s", block, first, now)
+	}
+}
+
+// C's key leaves the network, and the others remove it from a contract. The node returns with the new key N, and is added again. After
+// a restore it lacks the payload of one call from its earlier time.
+func TestReturnWithANewKeyKeepsOldLogs(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.stops["N"]()
+	delete(c.nodes, "N")
+	_, contract := c.private(a, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), abc...)
+	c.commit(c.all()...)
+	c.private(a, 0, &contract, []byte{19, 19}, abc...)
+	c.commit(c.all()...)
+	c.stops["C"]()
+	delete(c.nodes, "C")
+	c.edit("C", hasLeft, a, b)
+	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("C", contract))
+	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
+	c.startWith("N", c.stores["C"])
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("N", contract))
+	c.private(a, 0, &contract, []byte{1}, "A", "B", "N")
+	block := c.commit(c.all()...)
+	c.edit("N", func(m *fakeManager) {
+		kept := maps.Clone(m.payloads)
+		maps.DeleteFunc(kept, func(_ string, payload *tm.Payload) bool {
+			call := wire.Decode(payload.Payload)
+			return call != nil && string(call.Data) == "\x13\x13"
+		})
+		c.backups["N"] = backup{"", kept}
+	})
+	c.wantNoOtherAnswersAfterRestore("N", "/", [][3]string{
+		{"eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0","toBlock":"0x%x"}]`, contract, block), "result.#"},
+	})
+	t.Log("holds:", len(c.nodes["N"].CurrentHolds()), "incidents:", c.nodes["N"].Status().Incidents)
 }

@@ -70,13 +70,13 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	}
 	// A call that changes the state of a private contract first is private. At a private URL, so is code that it brings along.
 	args, block, decodeErr := decodeCall(req)
-	if decodeErr != nil || args.To == nil || len(args.Overrides) == 0 {
+	if decodeErr != nil || args.To == nil || len(args.Overrides) == 0 || api.isPrivate(*args.To) {
 		return usual, err
 	} else if url != nil && args.Overrides.HasCode(*args.To) {
 		return runPrivately, nil
 	}
 	return func(ctx context.Context) (any, error) {
-		if _, err := api.enter(ctx, block, addresses(slices.Collect(maps.Keys(args.Overrides))...)); err == nil {
+		if err := api.hadPrivate(ctx, block, slices.Collect(maps.Keys(args.Overrides))); err == nil {
 			return runPrivately(ctx)
 		} else if err != ledger.ErrPublic || usual == nil {
 			return nil, passPublic(err)
@@ -95,7 +95,8 @@ func (api *API) routeByRecipient(req *jsonrpc.Request, hasRecipients bool, runPr
 		Data, Input *hexutil.Bytes
 		Gas         *hexutil.Uint64
 	}
-	err := req.DecodeParams(&call, new(*rpc.BlockNumberOrHash))
+	var block *rpc.BlockNumberOrHash
+	err := req.DecodeParams(&call, &block)
 	data := *cmp.Or(call.Input, call.Data, new(hexutil.Bytes))
 	switch {
 	case err != nil:
@@ -110,7 +111,12 @@ func (api *API) routeByRecipient(req *jsonrpc.Request, hasRecipients bool, runPr
 	case call.To == nil, len(data) == 0 && req.Method == "eth_estimateGas" && !api.isPrivate(*call.To): // a transfer
 		return nil, nil
 	case *call.To == multicall3 && req.Method != "eth_estimateGas":
-		return api.routeMulticall(data, runPrivately), nil
+		return func(ctx context.Context) (any, error) {
+			if err := api.hadPrivate(ctx, block, addressesIn(data)); err != nil {
+				return nil, passPublic(err)
+			}
+			return runPrivately(ctx)
+		}, nil
 	}
 	return api.routeContract(*call.To, runPrivately), nil
 }
@@ -122,20 +128,25 @@ func (api *API) needsGethCheck(req *jsonrpc.Request, args *txArgs) bool {
 		has("gasPrice") && (has("maxFeePerGas") || has("maxPriorityFeePerGas")) || args.Gas < api.intrinsicGas(args.To, args.Data))
 }
 
-// routeMulticall returns a handler that runs a call to Multicall3 privately if one of its targets is a private contract.
-func (api *API) routeMulticall(data []byte, runPrivately methods.Handler) methods.Handler {
-	return func(ctx context.Context) (any, error) {
-		arguments := addressesIn(data)
-		if len(arguments) == 0 {
-			return nil, methods.ErrPass
+// hadPrivate returns nil if one of some addresses had a private contract after a block, and otherwise ErrPublic or a refusal. The
+// known contracts come first, as they make it unnecessary to wait for the groups that may have the others.
+func (api *API) hadPrivate(ctx context.Context, block *rpc.BlockNumberOrHash, all []common.Address) error {
+	known := slices.DeleteFunc(slices.Clone(all), func(a common.Address) bool { return !api.isPrivate(a) })
+	for _, list := range [][]common.Address{known, all} {
+		if len(list) == 0 {
+			continue
 		}
-		if !slices.ContainsFunc(arguments, api.isPrivate) { // a target may be new
-			if _, err := api.enter(ctx, nil, addresses(arguments...)); err != nil {
-				return nil, passPublic(err)
+		view, err := api.enter(ctx, block, ledger.Scope{Addresses: list, ReadsState: true})
+		if err != nil {
+			return err
+		}
+		for _, address := range list {
+			if nonce, err := view.Nonce(address, view.Block); nonce > 0 || err != nil {
+				return err
 			}
 		}
-		return runPrivately(ctx)
 	}
+	return ledger.ErrPublic
 }
 
 // addressesIn returns the words of ABI-encoded call data that may be addresses.

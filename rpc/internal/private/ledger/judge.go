@@ -27,8 +27,8 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 	if err == nil && scope.Change != nil {
 		err = a.judgeChanges(block, scope.Change)
 	}
-	if err == nil && (scope.WholeChain || scope.OnlyNonces) {
-		err = a.judgeFormerHolders(scope.Parties, block, scope.OnlyNonces)
+	if err == nil && scope.WholeChain {
+		err = a.judgeFormerHolders(scope.Parties, block)
 	}
 	if err == nil && scope.BeforeImport {
 		err = a.judgeImports(scope.Addresses)
@@ -150,7 +150,7 @@ func (a *Agreement) judgeContract(contract common.Address, block uint64) error {
 	if h, isHeld := a.holdOf(contract, block); isHeld {
 		return a.ErrHeld(h)
 	}
-	err := cmp.Or(a.judgeServed(wire.PartiesHash(a.Contracts[contract])), a.judgeFormerGroups(contract, block))
+	err := cmp.Or(a.judgeServed(wire.PartiesHash(a.Contracts[contract])), a.judgeFormerGroup(contract, block))
 	if a.isParty(contract) {
 		err = cmp.Or(err, a.judgeParties(a.Contracts[contract], block))
 	}

@@ -45,54 +45,35 @@ func (a *Agreement) judgeChanges(block uint64, selects ChangeFilter) error {
 	return nil
 }
 
-// judgeFormer refuses if a group that once had a contract or a chain id is held or stopped from a block of that time.
-func (a *Agreement) judgeFormer(group common.Hash, until uint64) error {
-	if h := a.holds[group]; h.Covers(until) {
-		return a.ErrHeld(h)
-	} else if first, isStopped := a.differing[group]; !isStopped || first <= until {
-		return a.judgeServed(group)
-	}
-	return nil
-}
-
-// judgeFormerHolders judges the groups that have had the chain id of some parties before them, or may have. The nonces come with
-// the id, so only the guard can cast doubt on them.
-func (a *Agreement) judgeFormerHolders(parties []string, block uint64, onlyNonces bool) error {
-	if len(a.differing) == 0 && (onlyNonces || len(a.holds)+len(a.changing) == 0) {
+// judgeFormerHolders refuses while a group that has had the chain id of some parties before them is held, or one that may have.
+func (a *Agreement) judgeFormerHolders(parties []string, block uint64) error {
+	if len(a.holds)+len(a.changing) == 0 {
 		return nil
 	}
 	tenures, origin, err := statedb.NewState(a.Store.Db, a.Head.Number).Tenures(wire.PartiesHash(parties))
-	if err == nil && !onlyNonces {
-		err = a.judgeChanges(block, func(change statedb.Waiting) bool {
-			return change.At.Block() < tenures[0].After && (change.Origin == origin || change.LacksText())
-		})
+	if err != nil {
+		return err
 	}
-	for i := 1; err == nil && i < len(tenures); i++ {
-		until := min(block, tenures[i].Until, tenures[i-1].After)
-		if err = a.judgeFormer(tenures[i].Group, until); onlyNonces && ReasonOf(err) == ReasonHeld {
-			err = nil
+	for i, former := range tenures[1:] {
+		if h := a.holds[former.Group]; h.Covers(min(block, former.Until, tenures[i].After)) {
+			return a.ErrHeld(h)
 		}
 	}
-	return err
+	return a.judgeChanges(block, func(change statedb.Waiting) bool {
+		return change.At.Block() < tenures[0].After && (change.Origin == origin || change.LacksText())
+	})
 }
 
-// judgeFormerGroups judges the group that had a contract after a block. If the guard has stopped any group, it judges the earlier
-// ones too. A group that has given a contract away has still had it for the transactions of that block.
-func (a *Agreement) judgeFormerGroups(contract common.Address, block uint64) error {
-	if len(a.holds)+len(a.differing) == 0 {
+// judgeFormerGroup refuses if the group that had a contract after a block is held there, as it can be by its checkpoint.
+func (a *Agreement) judgeFormerGroup(contract common.Address, block uint64) error {
+	if len(a.holds) == 0 {
 		return nil
 	}
-	for at, until := block, block; ; {
-		then, err := statedb.NewState(a.Store.Db, at).Account(contract)
-		if then == nil || err != nil {
-			return err
-		}
-		_, since, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.AccountKey, contract[:]), at)
-		if err = cmp.Or(err, a.judgeFormer(then.Parties, until)); err != nil || len(a.differing) == 0 || since == 0 {
-			return err
-		}
-		at, until = since-1, since
+	then, err := statedb.NewState(a.Store.Db, block).Account(contract)
+	if then != nil && a.holds[then.Parties].Covers(block) {
+		return a.ErrHeld(a.holds[then.Parties])
 	}
+	return err
 }
 
 // judgeHistory refuses to show a contract as empty for the time before this node got it, or as it left it if it has returned since.

@@ -301,22 +301,3 @@ func (x *Executor) acceptDifference(ctx context.Context, group common.Hash) erro
 	}
 	return nil
 }
-
-// judgeServed refuses if the guard has stopped one of some groups or one that they may have read, or any if none is given. The
-// caller holds the lock.
-func (l *Ledger) judgeServed(groups ...common.Hash) error {
-	for group, block := range l.differing {
-		mayDiffer := func(asked common.Hash) bool { return asked == group || l.mayHaveRead(asked, group, block) }
-		if len(groups) == 0 || slices.ContainsFunc(groups, mayDiffer) {
-			return refusal(ReasonStopped, "a private group is stopped, as its results in block %d differ from those that this node has "+
-				"served: see `quorumkit status`", block)
-		}
-	}
-	return nil
-}
-
-// mayHaveRead reports whether a group may have read a wider one from a block on. The journal cannot check its new results.
-func (l *Ledger) mayHaveRead(group, wider common.Hash, from uint64) bool {
-	_, last, err := statedb.VersionAt(l.Store.Db, statedb.Key(statedb.ReadsKey, group[:]), l.Head.Number)
-	return (last >= from || err != nil) && wire.IsSubset(l.Registry.Standing(group).Parties, l.Registry.Standing(wider).Parties)
-}

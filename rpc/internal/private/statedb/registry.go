@@ -188,6 +188,19 @@ func (r *Registry) NextChange(parties []string, after wire.Position) wire.Positi
 	return next
 }
 
+// ChangesFrom returns the changes of parties from a block on, in order.
+func (r *Registry) ChangesFrom(block uint64) (all []*wire.Decided) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for _, c := range r.changes {
+		if c.At.Block() >= block {
+			all = append(all, c.Decided)
+		}
+	}
+	slices.SortFunc(all, func(a, b *wire.Decided) int { return cmp.Compare(a.At, b.At) })
+	return all
+}
+
 func (r *Registry) Change(id common.Hash) (change DecidedChange, ok bool) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

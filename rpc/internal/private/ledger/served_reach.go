@@ -1,0 +1,48 @@
+package ledger
+
+import (
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// The journal has only the results that were served. So if the guard stops a group, nothing checks the new results of the groups that
+// depend on it, and they stop too. The caller of all methods here holds the lock.
+
+// judgeServed refuses if the guard has stopped one of some groups or one that they depend on, or any if none is given.
+func (l *Ledger) judgeServed(groups ...common.Hash) error {
+	for stopped, block := range l.differing {
+		if len(groups) == 0 || slices.ContainsFunc(groups, l.dependsOn(stopped, block)) {
+			return refusal(ReasonStopped, "a private group is stopped, as its results in block %d differ from those that this node has "+
+				"served: see `quorumkit status`", block)
+		}
+	}
+	return nil
+}
+
+// dependsOn returns a test for the groups that may have read a group from a block on, or have got its contracts or its chain id.
+func (l *Ledger) dependsOn(stopped common.Hash, from uint64) func(group common.Hash) bool {
+	parties := l.Registry.Standing(stopped).Parties
+	heirs, hasLeft := map[common.Hash][]string{stopped: parties}, false
+	depends := func(group common.Hash) bool {
+		_, lastRead, err := statedb.VersionAt(l.Store.Db, statedb.Key(statedb.ReadsKey, group[:]), l.Head.Number)
+		for heir, wider := range heirs {
+			if heir == group || (lastRead >= from || err != nil) && wire.IsSubset(l.Registry.Standing(group).Parties, wider) {
+				return true
+			}
+		}
+		return false
+	}
+	for _, change := range l.Registry.ChangesFrom(from) {
+		before, after := change.Motion.Flagged(wire.FlagBefore), change.Motion.Flagged(wire.FlagAfter)
+		// The node does not see where the contracts go once it has left them, or has lost the key that had them.
+		mayReturn := !wire.Overlaps(change.Own, before) && (hasLeft || !wire.Overlaps(change.Own, parties))
+		if mayReturn || depends(wire.PartiesHash(before)) {
+			heirs[wire.PartiesHash(after)], hasLeft = after, hasLeft || !wire.Overlaps(change.Own, after)
+		}
+	}
+	return depends
+}
