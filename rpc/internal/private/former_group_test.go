@@ -322,6 +322,7 @@ func TestReturnWaitsForAChangeWhoseTextIsLost(t *testing.T) {
 	c.commit(x)
 	c.deliver("A", "C")
 	c.untilFree(x)
+	c.until("no change waits", x.KnowsAllContracts)
 	c.wantNoAlarm(x)
 	if want, got := c.digests(c.nodes["A"])[contract], c.digests(x)[contract]; want != got {
 		t.Errorf("the digest is %v at A, and %v at C", want, got)

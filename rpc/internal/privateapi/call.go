@@ -70,15 +70,15 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	}
 	// A call that changes the state of a private contract first is private. At a private URL, so is code that it brings along.
 	args, block, decodeErr := decodeCall(req)
-	if decodeErr != nil || args.To == nil || len(args.Overrides) == 0 || api.isPrivate(*args.To) {
+	if decodeErr != nil || args.To == nil || len(args.Overrides) == 0 {
 		return usual, err
 	} else if url != nil && args.Overrides.HasCode(*args.To) {
 		return runPrivately, nil
 	}
 	return func(ctx context.Context) (any, error) {
-		if err := api.hadPrivate(ctx, block, slices.Collect(maps.Keys(args.Overrides))); err == nil {
+		if err := api.hadPrivate(ctx, block, slices.AppendSeq([]common.Address{*args.To}, maps.Keys(args.Overrides))); err == nil {
 			return runPrivately(ctx)
-		} else if err != ledger.ErrPublic || usual == nil {
+		} else if err != ledger.ErrPublic || usual == nil || api.isPrivate(*args.To) {
 			return nil, passPublic(err)
 		}
 		return usual(ctx)
@@ -267,7 +267,14 @@ func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumber
 		call.AtBlockTime = tag != rpc.LatestBlockNumber && tag != rpc.PendingBlockNumber
 	}
 	// A private contract runs with its own parties. Other code sees the contracts of the transaction's parties.
-	if args.parties != nil && (args.To == nil || !api.isPrivate(*args.To)) {
+	hasOwn := args.To != nil && api.isPrivate(*args.To)
+	if hasOwn && args.Overrides.HasCode(*args.To) { // which also runs at a block from before the contract
+		nonce, err := view.Nonce(*args.To, view.Block)
+		if hasOwn = nonce > 0; err != nil {
+			return nil, nil, err
+		}
+	}
+	if args.parties != nil && !hasOwn {
 		if u := urlOf(ctx); u != nil && args.GroupChain {
 			call.Parties, err = u.partiesAfter(ctx, view.Block)
 		} else if err = api.resolveNames(ctx, args.parties); err == nil {

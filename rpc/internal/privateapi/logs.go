@@ -79,7 +79,7 @@ func (api *API) privateLogs(
 	ctx context.Context, query *filters.FilterCriteria, from, to uint64, limit int, patience time.Duration,
 ) (_ []*types.Log, err error) {
 	var v groupView
-	scope := ledger.Scope{Addresses: query.Addresses, AllGroups: len(query.Addresses) == 0}
+	scope := ledger.Scope{Addresses: query.Addresses, Earlier: to - from, AllGroups: len(query.Addresses) == 0}
 	if u := urlOf(ctx); u != nil && scope.AllGroups {
 		v, err = u.enter(ctx, to, patience)
 	} else if v.View, err = api.gate.Enter(ctx, to, scope, patience); err == nil {

@@ -61,15 +61,11 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 	}
 	needsSnapshot := r.Registry.NeedsSnapshot(h, change.Own) || wire.Overlaps(change.Own, h.After()) && r.Registry.IsVoidedSince(change)
 	var received *statedb.ReceivedSnapshot
-	mustWait := r.held[wire.PartiesHash(h.Before)].At != 0 || r.changing.Precede(h.Proposal)
-	if !mustWait && change.Handover != nil && !wire.Overlaps(change.Own, h.Before) {
-		if mustWait, err = r.hasUnfinishedPast(h.Proposal, step.At); err != nil {
-			return err
-		}
-	}
 	switch {
-	case mustWait:
+	case r.held[wire.PartiesHash(h.Before)].At != 0 || r.changing.Precede(h.Proposal):
 		step.Cause = statedb.CauseGroup
+	case change.Handover != nil && !wire.Overlaps(change.Own, h.Before) && r.changing.HaveBefore(step.At, h.Proposal):
+		step.Cause = statedb.CauseGroup // this node may have had a contract before, and its changes must run in order
 
 	case needsSnapshot && change.Handover == nil:
 		step.Cause, step.Groups = statedb.CauseState, []common.Hash{wire.PartiesHash(h.After())}
@@ -106,15 +102,4 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 		}
 	}
 	return err
-}
-
-// hasUnfinishedPast reports whether this node may have had one of a change's contracts before, in steps that still wait. A
-// contract's versions must be written in order.
-func (r *blockRun) hasUnfinishedPast(p *wire.Proposal, at wire.Position) (bool, error) {
-	for _, address := range p.Contracts {
-		if former, err := r.State.Account(address); err != nil || former != nil && r.held[former.Parties].At != 0 {
-			return true, err
-		}
-	}
-	return r.changing.HaveBefore(at, p), nil
 }

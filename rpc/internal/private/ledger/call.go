@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/tracing"
@@ -82,10 +83,12 @@ func (r *Reader) judgeWider(parties []string, block uint64) error {
 	if wider, isHeld := r.holds.First(block, parties); isHeld {
 		return r.agreement.ErrHeld(wider)
 	}
-	for group, first := range r.differing {
-		if first <= block && wire.IsSubset(parties, r.Registry.Standing(group).Parties) {
-			return r.judgeServed(group)
-		}
+	if len(r.differing) == 0 {
+		return nil
+	}
+	isOther := func(group common.Hash) bool { return !wire.IsSubset(parties, r.Registry.Standing(group).Parties) }
+	if wider := slices.DeleteFunc(r.Registry.Opened(), isOther); len(wider) > 0 {
+		return r.judgeServed(wider...)
 	}
 	return nil
 }

@@ -51,6 +51,7 @@ var ErrPublic = errors.New("the request concerns no private contract")
 // A Scope is what a request reads. The zero value reads only the node's lists, which may change.
 type Scope struct {
 	Addresses    []common.Address
+	Earlier      uint64       // number of blocks before, in which the results of those addresses are read too
 	ReadsState   bool         // of those addresses, which the node must have had at the block
 	BeforeImport bool         // the past of those addresses, or of all, on a chain whose private history the node lacks
 	Publishes    bool         // data for those addresses, so that any doubt is a reason to refuse

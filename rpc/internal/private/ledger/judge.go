@@ -50,7 +50,7 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 			if err = a.judgeUnknown(block); err != nil {
 				err = refusal(ReasonOf(err), "%v may be a private contract, and %v", address, err)
 			}
-		} else if hasPrivate, err = true, a.judgeContract(address, block); err == nil && scope.ReadsState {
+		} else if hasPrivate, err = true, a.judgeContract(address, block-scope.Earlier, block); err == nil && scope.ReadsState {
 			err = a.judgeHistory(address, block)
 		}
 	}
@@ -146,11 +146,12 @@ func (a *Agreement) judgeGroup(parties []string, block uint64) error {
 	return nil
 }
 
-func (a *Agreement) judgeContract(contract common.Address, block uint64) error {
+// judgeContract judges the results of a contract from the first block to another.
+func (a *Agreement) judgeContract(contract common.Address, first, block uint64) error {
 	if h, isHeld := a.holdOf(contract, block); isHeld {
 		return a.ErrHeld(h)
 	}
-	err := cmp.Or(a.judgeServed(wire.PartiesHash(a.Contracts[contract])), a.judgeFormerGroup(contract, block))
+	err := cmp.Or(a.judgeServed(wire.PartiesHash(a.Contracts[contract])), a.judgeFormerGroups(contract, first, block))
 	if a.isParty(contract) {
 		err = cmp.Or(err, a.judgeParties(a.Contracts[contract], block))
 	}
@@ -213,7 +214,7 @@ func (a *Agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 		if isFinal { // whatever waits after it
 			err = a.judgeDigests(contract)
 		} else {
-			err = a.judgeContract(contract, block)
+			err = a.judgeContract(contract, block, block)
 		}
 	}
 	return err

@@ -64,16 +64,23 @@ func (a *Agreement) judgeFormerHolders(parties []string, block uint64) error {
 	})
 }
 
-// judgeFormerGroup refuses if the group that had a contract after a block is held there, as it can be by its checkpoint.
-func (a *Agreement) judgeFormerGroup(contract common.Address, block uint64) error {
+// judgeFormerGroups refuses if a group is held that had a contract between the first block and another, or may have. A former key of
+// this node gets no notice of its removal, so any of its groups may have had a contract that was handed over later.
+func (a *Agreement) judgeFormerGroups(contract common.Address, first, block uint64) error {
 	if len(a.holds) == 0 {
 		return nil
 	}
 	then, err := statedb.NewState(a.Store.Db, block).Account(contract)
-	if then != nil && a.holds[then.Parties].Covers(block) {
+	if then != nil && a.holds[then.Parties].Covers(block) { // as it can be by its checkpoint
 		return a.ErrHeld(a.holds[then.Parties])
 	}
-	return err
+	returned, handoverErr := statedb.HandoverAfter(a.Store.Db, contract, first)
+	for _, h := range a.holds {
+		if returned != 0 && h.Covers(min(block, returned)) && wire.Overlaps(h.Parties, a.manager.LastIdentity().Former) {
+			return a.ErrHeld(h)
+		}
+	}
+	return cmp.Or(err, handoverErr)
 }
 
 // judgeHistory refuses to show a contract as empty for the time before this node got it, or as it left it if it has returned since.
@@ -81,16 +88,8 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 	if block >= a.Head.Number {
 		return nil
 	}
-	then := statedb.NewState(a.Store.Db, block)
-	if hadLeft, err := then.Has(statedb.Key(statedb.LeftKey, contract[:])); hadLeft || err != nil {
-		_, returned, failure := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.OnTrustKey, contract[:]), a.Head.Number)
-		if err = cmp.Or(err, failure); err == nil && returned > block {
-			err = refusal(ReasonNoHistory, "this node was no party of the private contract %v at block %d, and has returned since", contract, block)
-		}
-		return err
-	}
-	if existed, err := then.Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
-		return err
+	if existed, err := statedb.NewState(a.Store.Db, block).Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
+		return cmp.Or(err, a.judgeAbsence(contract, block))
 	}
 	first, err := statedb.FirstBlockOf(a.Store.Db, contract)
 	for address, p := range a.Extensions {
@@ -106,6 +105,20 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 		}
 	}
 	return err
+}
+
+// judgeAbsence refuses to show a contract as this node had it last, if it has been handed over since. A node whose key had left the
+// network does not know when it was removed, so the time from the last write on counts.
+func (a *Agreement) judgeAbsence(contract common.Address, block uint64) error {
+	returned, err := statedb.HandoverAfter(a.Store.Db, contract, block)
+	if returned == 0 {
+		return err
+	}
+	_, last, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), returned-1)
+	if last >= block || err != nil {
+		return err
+	}
+	return refusal(ReasonNoHistory, "this node may have been no party of the private contract %v at block %d, and has returned since", contract, block)
 }
 
 // judgeImports refuses if this node has imported one of some contracts, or any if none is named.

@@ -187,8 +187,10 @@ func (r *blockRun) onlyAddsTo(before *statedb.StoredBlock) (bool, error) {
 			continue
 		}
 		contract, _ := statedb.ContractOf([]byte(changed))
-		if _, last, err := statedb.VersionAt(r.State.From, statedb.Key(statedb.DigestKey, contract[:]), math.MaxUint64); err != nil || last > r.block.Number() {
-			return false, err
+		for _, kind := range []byte{statedb.DigestKey, statedb.AccountKey} { // a handover writes the account even if nothing differs
+			if _, last, err := statedb.VersionAt(r.State.From, statedb.Key(kind, contract[:]), math.MaxUint64); err != nil || last > r.block.Number() {
+				return false, err
+			}
 		}
 	}
 	return true, nil

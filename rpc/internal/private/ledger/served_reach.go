@@ -15,7 +15,8 @@ import (
 // judgeServed refuses if the guard has stopped one of some groups or one that they depend on, or any if none is given.
 func (l *Ledger) judgeServed(groups ...common.Hash) error {
 	for stopped, block := range l.differing {
-		if len(groups) == 0 || slices.ContainsFunc(groups, l.dependsOn(stopped, block)) {
+		heirs := l.heirsOf(stopped, block)
+		if len(groups) == 0 || slices.ContainsFunc(groups, func(group common.Hash) bool { return l.dependsOn(group, heirs, block) }) {
 			return refusal(ReasonStopped, "a private group is stopped, as its results in block %d differ from those that this node has "+
 				"served: see `quorumkit status`", block)
 		}
@@ -23,26 +24,28 @@ func (l *Ledger) judgeServed(groups ...common.Hash) error {
 	return nil
 }
 
-// dependsOn returns a test for the groups that may have read a group from a block on, or have got its contracts or its chain id.
-func (l *Ledger) dependsOn(stopped common.Hash, from uint64) func(group common.Hash) bool {
+// heirsOf returns the parties of a group, and of those that may have got its contracts or its chain id from a block on.
+func (l *Ledger) heirsOf(stopped common.Hash, from uint64) map[common.Hash][]string {
 	parties := l.Registry.Standing(stopped).Parties
 	heirs, hasLeft := map[common.Hash][]string{stopped: parties}, false
-	depends := func(group common.Hash) bool {
-		_, lastRead, err := statedb.VersionAt(l.Store.Db, statedb.Key(statedb.ReadsKey, group[:]), l.Head.Number)
-		for heir, wider := range heirs {
-			if heir == group || (lastRead >= from || err != nil) && wire.IsSubset(l.Registry.Standing(group).Parties, wider) {
-				return true
-			}
-		}
-		return false
-	}
 	for _, change := range l.Registry.ChangesFrom(from) {
 		before, after := change.Motion.Flagged(wire.FlagBefore), change.Motion.Flagged(wire.FlagAfter)
 		// The node does not see where the contracts go once it has left them, or has lost the key that had them.
 		mayReturn := !wire.Overlaps(change.Own, before) && (hasLeft || !wire.Overlaps(change.Own, parties))
-		if mayReturn || depends(wire.PartiesHash(before)) {
+		if mayReturn || l.dependsOn(wire.PartiesHash(before), heirs, from) {
 			heirs[wire.PartiesHash(after)], hasLeft = after, hasLeft || !wire.Overlaps(change.Own, after)
 		}
 	}
-	return depends
+	return heirs
+}
+
+// dependsOn reports whether a group is among some others, or may have read one of them from a block on.
+func (l *Ledger) dependsOn(group common.Hash, others map[common.Hash][]string, from uint64) bool {
+	_, lastRead, err := statedb.VersionAt(l.Store.Db, statedb.Key(statedb.ReadsKey, group[:]), l.Head.Number)
+	for other, wider := range others {
+		if other == group || (lastRead >= from || err != nil) && wire.IsSubset(l.Registry.Standing(group).Parties, wider) {
+			return true
+		}
+	}
+	return false
 }

@@ -109,6 +109,18 @@ func (s *State) SetWitnesses(a common.Address, witnesses []string) {
 	s.Changes[string(Key(OnTrustKey, a[:]))] = []byte(strings.Join(witnesses, " "))
 }
 
+// HandoverAfter returns the first block after a given one in which a contract was handed over to this node as a new party, or 0.
+func HandoverAfter(from pebble.Reader, a common.Address, block uint64) (first uint64, err error) {
+	err = Each(from, Key(OnTrustKey, a[:]), nil, func(versioned, witnesses []byte) (bool, error) { // the latest comes first
+		_, at := versionOf(versioned)
+		if at > block && len(witnesses) > 0 {
+			first = at
+		}
+		return at > block, nil
+	})
+	return first, err
+}
+
 // Refutes reports whether a transaction's creation shows that the witnesses of a contract at its address have lied. Only an
 // address from the marker's own nonce does, as the chain gives that out once. A witness's own group cannot refute it.
 func Refutes(t *wire.Transaction, a common.Address, witnesses []string) bool {

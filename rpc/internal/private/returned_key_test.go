@@ -1,0 +1,202 @@
+package private
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/core/vm/program"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// As TestReturnWithANewKeyKeepsOldLogs, but the restored node lacks the payload of the creation.
+func TestReturnWithANewKeyLacksTheCreation(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.stops["N"]()
+	delete(c.nodes, "N")
+	code := creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0)
+	_, contract := c.private(a, 0, nil, code, abc...)
+	c.commit(c.all()...)
+	c.private(a, 0, &contract, []byte{19, 19}, abc...)
+	c.commit(c.all()...)
+	c.stops["C"]()
+	delete(c.nodes, "C")
+	c.edit("C", hasLeft, a, b)
+	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("C", contract))
+	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
+	c.startWith("N", c.stores["C"])
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("N", contract))
+	c.private(a, 0, &contract, []byte{1}, "A", "B", "N")
+	block := c.commit(c.all()...)
+	c.edit("N", func(m *fakeManager) {
+		kept := maps.Clone(m.payloads)
+		maps.DeleteFunc(kept, func(_ string, payload *tm.Payload) bool {
+			call := wire.Decode(payload.Payload)
+			return call != nil && slices.Equal(call.Data, code)
+		})
+		c.backups["N"] = backup{"", kept}
+	})
+	c.wantNoOtherAnswersAfterRestore("N", "/", [][3]string{
+		{"eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0","toBlock":"0x%x"}]`, contract, block), "result.#"},
+	})
+}
+
+// A call at a fixed block brings its recipient's code along. D creates a private contract at that address afterwards.
+func TestLaterContractAtTheRecipient(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	block := c.commit(c.all()...)
+	later := crypto.CreateAddress(c.account(0), c.nonces[c.account(0)])
+	size := hexutil.Bytes(program.New().Push(c.contracts[2]).Op(vm.EXTCODESIZE, vm.PUSH0, vm.MSTORE).Return(0, 32).Bytes())
+	call := fmt.Sprintf(`[{"to":"%v"},"0x%x",{"%v":{"code":"%v"}}]`, later, block, later, size)
+	first := c.portOf(a)("eth_call", call).Get("result").Str
+	if _, created := c.private(d, 0, nil, box, "A"); created != later || first == "" {
+		t.Fatal("the scene is wrong:", first)
+	}
+	c.commit(c.all()...)
+	if now := c.portOf(a)("eth_call", call).Get("result").Str; now != "" && now != first {
+		t.Errorf("the call at block %d has returned %s, and now returns %s", block, first, now)
+	}
+}
+
+// A contract of A, B, C and D loses C, whose key has left the network, and then D, who is denied. C's node returns with the new key N, and is added
+// again. D, who is a party of neither side of that change, has paused the contract's first group by then.
+func TestRemovedPartyHoldsAReturnWithANewKey(t *testing.T) {
+	t.Parallel()
+	for _, cheats := range []bool{false, true} {
+		t.Run(fmt.Sprint("D sends a marker: ", cheats), func(t *testing.T) {
+			t.Parallel()
+			c := newConsortium(newNetwork(t, "A", "B", "C", "D", "N").upgrade(), 0)
+			a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+			c.stops["N"]()
+			delete(c.nodes, "N")
+			_, contract := c.private(a, 0, nil, box, allParties...)
+			c.commit(c.all()...)
+			c.stops["C"]()
+			delete(c.nodes, "C")
+			c.edit("C", hasLeft, a, b, d)
+			c.change(c.nodes, "A", removing("C", contract))
+			c.edit("D", hasLeft, a, b)
+			c.change(map[string]*Node{"A": a, "B": b}, "A", removing("D", contract))
+			c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
+			c.startWith("N", c.stores["C"])
+			c.commit(c.all()...)
+			if cheats {
+				c.holdByMarker(allParties)
+				c.commit(c.all()...)
+			}
+			change, _ := c.propose(a, adding("N", contract))
+			c.commit(c.all()...)
+			c.vote(b, 0, change, statedb.ExtensionVote(true))
+			c.vote(c.nodes["N"], 0, change, statedb.ExtensionVote(true))
+			c.commit(c.all()...)
+			c.untilChange(a, change, ledger.ChangeDone)
+			c.commit(c.all()...)
+			c.set(a, 0, contract, 0, 42, "A", "B", "N")
+			c.commit(c.all()...)
+			c.commit(c.all()...)
+			for _, party := range []string{"A", "N"} {
+				answer := c.portOf(c.nodes[party])("eth_getStorageAt", fmt.Sprintf(`["%v","0x0","latest"]`, contract))
+				if answer.Get("result").Str != (common.Hash{31: 42}).Hex() {
+					t.Errorf("at %s: %s", party, answer.Raw)
+				}
+			}
+			if cheats {
+				c.void(a, b, c.nodes["N"])
+				c.commit(c.all()...)
+				t.Log("after a vote:", c.portOf(c.nodes["N"])("eth_getStorageAt", fmt.Sprintf(`["%v","0x0","latest"]`, contract)).Raw)
+			}
+		})
+	}
+}
+
+// The contract is written while C's node is no party. The node returns with the new key N, and is asked about that time.
+func TestReturnWithANewKeyRefusesItsAbsence(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.stops["N"]()
+	delete(c.nodes, "N")
+	_, contract := c.private(a, 0, nil, box, abc...)
+	c.commit(c.all()...)
+	c.stops["C"]()
+	delete(c.nodes, "C")
+	c.edit("C", hasLeft, a, b)
+	c.change(c.nodes, "A", removing("C", contract))
+	c.set(a, 0, contract, 0, 42, "B")
+	away := c.commit(c.all()...)
+	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
+	c.startWith("N", c.stores["C"])
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("N", contract))
+	c.commit(c.all()...)
+	slot := fmt.Sprintf(`["%v","0x0","0x%x"]`, contract, away)
+	atA, atN := c.portOf(a)("eth_getStorageAt", slot).Get("result").Str, c.portOf(c.nodes["N"])("eth_getStorageAt", slot).Get("result").Str
+	if atN != "" && atN != atA {
+		t.Errorf("the slot at block %d is %s at A, and %s at N", away, atA, atN)
+	}
+}
+
+// The guard has stopped the group of A, B and D on B, where a user's nonce is now wrong. The group has got C since. The user creates a
+// contract there, and a contract of B and C looks at it.
+func TestCallReadsTheHeirOfAStoppedGroup(t *testing.T) {
+	t.Parallel()
+	c, contract, _, _ := logger(t, abd)
+	a := c.nodes["A"]
+	_, reader := c.private(c.nodes["B"], 0, nil, sizeReader, "C")
+	c.commit(c.all()...)
+	g := c.groupAt(a, abd)
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, []byte{7})
+	marker := c.relay(a, signed, abd)
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("C", contract))
+	c.commit(c.all()...)
+	var intact map[string]*tm.Payload
+	c.edit("B", func(m *fakeManager) {
+		intact, m.payloads, m.isCutOff = m.payloads, maps.Clone(m.payloads), true
+		for hash, payload := range m.payloads {
+			if call := wire.Decode(payload.Payload); call != nil && len(call.Signed) > 0 {
+				damaged := *payload
+				call.Signed = slices.Clone(call.Signed)
+				call.Signed[len(call.Signed)-1] ^= 1
+				damaged.Payload, _ = call.Encode()
+				m.payloads[hash] = &damaged
+			}
+		}
+	})
+	b := c.rebuild("B")
+	c.commit(b)
+	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, marker)); answer.Get("error.data.reason").Str != "stopped" {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	c.edit("B", func(m *fakeManager) { m.isCutOff = false })
+	signed, _ = c.signWith(g.ChainID, g.FirstNonce+1, nil, box)
+	c.relay(a, signed, allParties)
+	c.commit(c.all()...)
+	block := c.commit(c.all()...)
+	created := crypto.CreateAddress(c.account(3), g.FirstNonce+1)
+	call := fmt.Sprintf(`[{"to":"%v","data":"%v"},"0x%x"]`, reader, common.BytesToHash(created[:]), block)
+	atB, atC := c.portOf(b)("eth_call", call).Get("result").Str, c.portOf(c.nodes["C"])("eth_call", call).Get("result").Str
+	if atB != "" && atB != atC {
+		t.Errorf("the call at block %d returns %s at C, and %s at B", block, atC, atB)
+	}
+	c.edit("B", func(m *fakeManager) { maps.Copy(m.payloads, intact) })
+	c.commit(c.rebuild("B"))
+	now := c.portOf(c.nodes["B"])("eth_call", call)
+	t.Log("after the repair:", now.Raw)
+	if atB != "" && now.Get("result").Exists() && now.Get("result").Str != atB {
+		t.Errorf("the call at B has returned %s, and returns %s after the repair", atB, now.Get("result").Str)
+	}
+}
