@@ -200,3 +200,180 @@ func TestCallReadsTheHeirOfAStoppedGroup(t *testing.T) {
 		t.Errorf("the call at B has returned %s, and returns %s after the repair", atB, now.Get("result").Str)
 	}
 }
+
+// returnWithANewKey has C's key leave the network, and the others remove it. A user writes at the group's URL in the block away. The
+// node then starts with a new key, and is added again. The user writes once more in the last block.
+func returnWithANewKey(t *testing.T, key string, asksBefore bool) (c *consortium, g *statedb.Group, contract common.Address, away, last uint64) {
+	n := newNetwork(t, "A", "B", "C", key).upgrade()
+	for party, m := range n.managers {
+		m.name = party
+	}
+	c = newConsortium(n, 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.stops[key]()
+	delete(c.nodes, key)
+	_, contract = c.private(a, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), abc...)
+	c.commit(c.all()...)
+	g = c.groupAt(a, abc)
+	c.stops["C"]()
+	delete(c.nodes, "C")
+	c.edit("C", hasLeft, a, b)
+	c.change(c.nodes, "A", removing("C", contract))
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, []byte{7})
+	c.relay(a, signed, ab)
+	away = c.commit(c.all()...)
+	c.edit(key, func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
+	c.startWith(key, c.stores["C"])
+	c.commit(c.all()...)
+	if asksBefore {
+		OpenPort(t, c.nodes[key], c.geth, g.Path())("eth_blockNumber", "[]")
+	}
+	c.change(c.nodes, "A", adding(key, contract))
+	c.commit(c.all()...)
+	parties := []string{"A", "B", key}
+	if c.groupAt(a, parties).Path() != g.Path() {
+		t.Fatal("the scene is wrong: the chain id has not moved")
+	}
+	signed, _ = c.signWith(g.ChainID, g.FirstNonce+1, &contract, []byte{7})
+	c.relay(a, signed, parties)
+	return c, g, contract, away, c.commit(c.all()...)
+}
+
+func (c *consortium) wantAnswerOfA(party, path, method, params, field string) {
+	c.Helper()
+	want, got := OpenPort(c.T, c.nodes["A"], c.geth, path)(method, params), OpenPort(c.T, c.nodes[party], c.geth, path)(method, params)
+	if got.Get(field).Exists() && got.Get(field).Raw != want.Get(field).Raw {
+		c.Errorf("%s: %s is %s at A, and %s at %s", method, field, want.Get(field).Raw, got.Get(field).Raw, party)
+	}
+}
+
+func TestNonceOfAnAbsenceWithANewKey(t *testing.T) {
+	t.Parallel()
+	c, g, _, away, _ := returnWithANewKey(t, "N", false)
+	c.wantAnswerOfA("N", g.Path(), "eth_getTransactionCount", fmt.Sprintf(`["%v","0x%x"]`, c.account(3), away), "result")
+}
+
+// Two groups of the returned node have the chain id: that of its former key, and the present one.
+func TestGroupURLAfterAReturnWithANewKey(t *testing.T) {
+	t.Parallel()
+	later := "N" // a key whose group the store lists after the former key's
+	for i := 0; wire.PartiesHash([]string{"A", "B", later}).Cmp(wire.PartiesHash(abc)) < 0; i++ {
+		later = fmt.Sprint("N", i)
+	}
+	for _, scene := range []struct {
+		key        string
+		asksBefore bool
+	}{{"N", false}, {"N", true}, {later, false}} {
+		t.Run(fmt.Sprint(scene), func(t *testing.T) {
+			t.Parallel()
+			c, g, _, _, last := returnWithANewKey(t, scene.key, scene.asksBefore)
+			c.wantAnswerOfA(scene.key, g.Path(), "eth_getLogs", fmt.Sprintf(`[{"fromBlock":"0x%x","toBlock":"0x%x"}]`, last, last), "result.#")
+			c.wantAnswerOfA(scene.key, g.Path(), "eth_getTransactionCount", fmt.Sprintf(`["%v","latest"]`, c.account(3)), "result")
+			c.wantAnswerOfA(scene.key, g.Path(), "eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, last), "result.#.logs.#")
+		})
+	}
+}
+
+// The same node is asked for the same block before and after a restart.
+func TestGroupURLKeepsItsLogsThroughARestart(t *testing.T) {
+	t.Parallel()
+	c, g, _, _, last := returnWithANewKey(t, "N", true)
+	ask := func() string {
+		return OpenPort(t, c.nodes["N"], c.geth, g.Path())("eth_getLogs", fmt.Sprintf(`[{"fromBlock":"0x%x","toBlock":"0x%x"}]`, last, last)).Get("result.#").Raw
+	}
+	first := ask()
+	c.stops["N"]()
+	c.startWith("N", c.stores["C"])
+	c.commit(c.all()...)
+	if now := ask(); first != "" && now != "" && now != first {
+		t.Errorf("block %d had %s logs, and has %s", last, first, now)
+	}
+}
+
+// C's node gets the new key N, which replaces the old one in one change. The node has never been away from the contract.
+func TestNewKeyKeepsOldReads(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.stops["N"]()
+	delete(c.nodes, "N")
+	_, contract := c.private(a, 0, nil, box, abc...)
+	c.commit(c.all()...)
+	c.set(a, 0, contract, 0, 42, abc...)
+	c.commit(c.all()...)
+	slot := fmt.Sprintf(`["%v","0x0","0x%x"]`, contract, c.commit(c.all()...))
+	first := c.portOf(c.nodes["C"])("eth_getStorageAt", slot).Get("result").Str
+	c.stops["C"]()
+	delete(c.nodes, "C")
+	c.edit("C", hasLeft, a, b)
+	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
+	c.startWith("N", c.stores["C"])
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: []string{"C"}, Add: []string{"N"}})
+	c.commit(c.all()...)
+	if now := c.portOf(c.nodes["N"])("eth_getStorageAt", slot); first == "" || now.Get("result").Str != first {
+		t.Errorf("the slot was %s, and the answer is now %s", first, now.Raw)
+	}
+}
+
+// D pauses its own group with A. Calls that do not concern it give their unused sender a balance.
+func TestStrangerHoldsCallsWithABalance(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, own := c.private(d, 0, nil, box, "A")
+	public := crypto.CreateAddress(c.account(1), c.nonces[c.account(1)])
+	c.public(1, nil, creationOf(vm.PUSH1, 32, vm.PUSH0, vm.RETURN))
+	c.commit(c.all()...)
+	from, port := common.Address{0xab, 0xcd}, c.portOf(a)
+	call := fmt.Sprintf(`[{"from":"%v","to":"%v","data":"0x00"},"latest",{"%v":{"balance":"0xffff"}}]`, from, public, from)
+	if answer := port("eth_call", call); !answer.Get("result").Exists() {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	c.withheldWrite(own)
+	c.commit(c.all()...)
+	for _, method := range []string{"eth_call", "eth_estimateGas"} {
+		if answer := port(method, call); !answer.Get("result").Exists() {
+			t.Error(method, answer.Raw)
+		}
+	}
+}
+
+// C leaves a group, which gets a contract meanwhile, and returns with the same key. A call without a recipient looks at that contract.
+func TestGroupURLDuringAnAbsence(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, abc...).upgrade()
+	for party, m := range n.managers {
+		m.name = party
+	}
+	c := newConsortium(n, 0)
+	c.awaitTagsOnly(c.all()...)
+	a := c.nodes["A"]
+	_, contract := c.private(a, 0, nil, box, abc...)
+	c.commit(c.all()...)
+	g := c.groupAt(a, abc)
+	c.change(c.nodes, "A", removing("C", contract))
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, nil, box)
+	c.relay(a, signed, ab)
+	away := c.commit(c.all()...)
+	created := crypto.CreateAddress(c.account(3), g.FirstNonce)
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: wireSorted(contract, created), Add: []string{"C"}})
+	c.commit(c.all()...)
+	size := hexutil.Bytes(program.New().Push(created).Op(vm.EXTCODESIZE, vm.PUSH0, vm.MSTORE).Return(0, 32).Bytes())
+	for _, q := range [][2]string{
+		{"eth_getTransactionCount", fmt.Sprintf(`["%v","0x%x"]`, c.account(3), away)},
+		{"eth_call", fmt.Sprintf(`[{"data":"%v"},"0x%x"]`, size, away)},
+	} {
+		want, got := OpenPort(t, a, c.geth, g.Path())(q[0], q[1]), OpenPort(t, c.nodes["C"], c.geth, g.Path())(q[0], q[1])
+		t.Log(want.Raw, got.Raw)
+		if got.Get("result").Exists() && got.Get("result").Str != want.Get("result").Str {
+			t.Errorf("%s: %s at A, and %s at C", q[0], want.Raw, got.Raw)
+		}
+	}
+}
+
+func wireSorted(a, b common.Address) []common.Address {
+	if a.Cmp(b) > 0 {
+		a, b = b, a
+	}
+	return []common.Address{a, b}
+}

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
@@ -75,8 +74,14 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	} else if url != nil && args.Overrides.HasCode(*args.To) {
 		return runPrivately, nil
 	}
+	concerned := []common.Address{*args.To}
+	for address, o := range args.Overrides { // simulations give ether to unused accounts, which must not wait for any group
+		if api.isPrivate(address) || o.Code != nil || o.State != nil || o.StateDiff != nil {
+			concerned = append(concerned, address)
+		}
+	}
 	return func(ctx context.Context) (any, error) {
-		if err := api.hadPrivate(ctx, block, slices.AppendSeq([]common.Address{*args.To}, maps.Keys(args.Overrides))); err == nil {
+		if err := api.hadPrivate(ctx, block, concerned); err == nil {
 			return runPrivately(ctx)
 		} else if err != ledger.ErrPublic || usual == nil || api.isPrivate(*args.To) {
 			return nil, passPublic(err)

@@ -63,10 +63,10 @@ func (r *Reader) Groups(ctx context.Context, block uint64) (groups []*statedb.Gr
 // GroupWithChainID returns the group that has a chain id after a block. It fails unless this node is a party.
 func (r *Reader) GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
 	g, err := r.anyGroupWith(ctx, chainID, block)
-	if err != nil || !r.CurrentHolds()[wire.PartiesHash(g.Parties)].Covers(block) {
+	if err != nil || !r.CurrentHolds()[wire.PartiesHash(g.Parties)].Covers(block) && len(r.manager.LastIdentity().Departed(g.Parties)) == 0 {
 		return g, err
 	}
-	return r.HolderAfter(g, block) // it may have given the id away in a change that waits
+	return r.HolderAfter(g, block) // it may have given the id away, in a change that waits or of which this node got no notice
 }
 
 // HolderAfter returns the group that had the present chain id of another after a block. It refuses if this node was no party.
@@ -77,8 +77,9 @@ func (r *Reader) HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, er
 	if err != nil {
 		return nil, err
 	}
-	for _, t := range tenures {
-		if block < t.After || block >= t.Until && t.Until < state.Block {
+	for i, t := range tenures {
+		hasUnknownEnd := i > 0 && t.Until > tenures[i-1].After
+		if hasUnknownEnd || block < t.After || block >= t.Until && i > 0 {
 			continue
 		} else if t.Group == wire.PartiesHash(g.Parties) {
 			return g, nil
