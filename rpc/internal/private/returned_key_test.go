@@ -11,6 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -356,7 +357,7 @@ func TestGroupURLDuringAnAbsence(t *testing.T) {
 	c.relay(a, signed, ab)
 	away := c.commit(c.all()...)
 	created := crypto.CreateAddress(c.account(3), g.FirstNonce)
-	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: wireSorted(contract, created), Add: []string{"C"}})
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: inOrder(contract, created), Add: []string{"C"}})
 	c.commit(c.all()...)
 	size := hexutil.Bytes(program.New().Push(created).Op(vm.EXTCODESIZE, vm.PUSH0, vm.MSTORE).Return(0, 32).Bytes())
 	for _, q := range [][2]string{
@@ -371,9 +372,109 @@ func TestGroupURLDuringAnAbsence(t *testing.T) {
 	}
 }
 
-func wireSorted(a, b common.Address) []common.Address {
+func inOrder(a, b common.Address) []common.Address {
 	if a.Cmp(b) > 0 {
 		a, b = b, a
 	}
 	return []common.Address{a, b}
+}
+
+func logsOfBlock(block uint64) string {
+	return fmt.Sprintf(`[{"fromBlock":"0x%x","toBlock":"0x%x"}]`, block, block)
+}
+
+// C's node gets the new key N, which replaces the old one in one change. Its backup is from just before that change.
+func TestNewKeyRestoredFromBeforeItsReturn(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.stops["N"]()
+	delete(c.nodes, "N")
+	_, contract := c.private(a, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), abc...)
+	c.commit(c.all()...)
+	g := c.groupAt(a, abc)
+	c.stops["C"]()
+	delete(c.nodes, "C")
+	c.edit("C", hasLeft, a, b)
+	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
+	c.startWith("N", c.stores["C"])
+	c.commit(c.all()...)
+	c.backUp("N")
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: []string{"C"}, Add: []string{"N"}})
+	c.commit(c.all()...)
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, []byte{7})
+	c.relay(a, signed, []string{"A", "B", "N"})
+	last := c.commit(c.all()...)
+	c.wantNoOtherAnswersAfterRestore("N", g.Path(), review26Questions(c, last))
+}
+
+func review26Questions(c *consortium, block uint64) [][3]string {
+	return [][3]string{
+		{"eth_getLogs", logsOfBlock(block), "result.#"},
+		{"eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, block), "result.#.logs.#"},
+		{"eth_getTransactionCount", fmt.Sprintf(`["%v","0x%x"]`, c.account(3), block), "result"},
+	}
+}
+
+// The others have removed C's old key. The node has the new key N, is backed up, and is then added again.
+func TestReturnedKeyRestoredFromItsAbsence(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.stops["N"]()
+	delete(c.nodes, "N")
+	_, contract := c.private(a, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), abc...)
+	c.commit(c.all()...)
+	g := c.groupAt(a, abc)
+	c.stops["C"]()
+	delete(c.nodes, "C")
+	c.edit("C", hasLeft, a, b)
+	c.change(c.nodes, "A", removing("C", contract))
+	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
+	c.startWith("N", c.stores["C"])
+	c.commit(c.all()...)
+	c.backUp("N")
+	c.change(c.nodes, "A", adding("N", contract))
+	c.commit(c.all()...)
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, []byte{7})
+	c.relay(a, signed, []string{"A", "B", "N"})
+	last := c.commit(c.all()...)
+	questions := review26Questions(c, last)
+	ask := func(q [3]string) gjson.Result { return OpenPort(t, c.nodes["N"], c.geth, g.Path())(q[0], q[1]) }
+	var first []string
+	for _, q := range questions {
+		first = append(first, ask(q).Get(q[2]).Raw)
+	}
+	c.commit(c.restore("N"))
+	for i, q := range questions {
+		answer := ask(q)
+		t.Log(q[0], first[i], answer.Get(q[2]).Raw, answer.Get("error").Raw)
+		if now := answer.Get(q[2]).Raw; first[i] == "" || now != "" && now != first[i] {
+			t.Errorf("%s: %s was %s, and is %s", q[0], q[2], first[i], now)
+		}
+	}
+}
+
+// The node that has returned with a new key is removed again, with its consent. Nobody cheats, and nothing is restored.
+func TestReturnedKeyLeavesAgain(t *testing.T) {
+	t.Parallel()
+	c, g, contract, _, last := returnWithANewKey(t, "N", false)
+	questions := review26Questions(c, last)
+	ask := func(q [3]string) string { return OpenPort(t, c.nodes["N"], c.geth, g.Path())(q[0], q[1]).Get(q[2]).Raw }
+	var first []string
+	for _, q := range questions {
+		first = append(first, ask(q))
+	}
+	c.change(c.nodes, "A", removing("N", contract))
+	c.commit(c.all()...)
+	for i, q := range questions {
+		if now := ask(q); first[i] == "" || now != "" && now != first[i] {
+			t.Errorf("%s: %s was %q, and is %q", q[0], q[2], first[i], now)
+		}
+	}
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce+2, &contract, []byte{7})
+	c.relay(c.nodes["A"], signed, ab)
+	later := c.commit(c.all()...)
+	c.wantAnswerOfA("N", g.Path(), "eth_getLogs", logsOfBlock(later), "result.#")
+	c.wantAnswerOfA("N", g.Path(), "eth_getTransactionCount", fmt.Sprintf(`["%v","latest"]`, c.account(3)), "result")
 }

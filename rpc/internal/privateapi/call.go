@@ -74,7 +74,10 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	} else if url != nil && args.Overrides.HasCode(*args.To) {
 		return runPrivately, nil
 	}
-	concerned := []common.Address{*args.To}
+	var concerned []common.Address
+	if api.isPrivate(*args.To) {
+		concerned = append(concerned, *args.To)
+	}
 	for address, o := range args.Overrides { // simulations give ether to unused accounts, which must not wait for any group
 		if api.isPrivate(address) || o.Code != nil || o.State != nil || o.StateDiff != nil {
 			concerned = append(concerned, address)

@@ -63,10 +63,19 @@ func (r *Reader) Groups(ctx context.Context, block uint64) (groups []*statedb.Gr
 // GroupWithChainID returns the group that has a chain id after a block. It fails unless this node is a party.
 func (r *Reader) GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
 	g, err := r.anyGroupWith(ctx, chainID, block)
-	if err != nil || !r.CurrentHolds()[wire.PartiesHash(g.Parties)].Covers(block) && len(r.manager.LastIdentity().Departed(g.Parties)) == 0 {
+	identity := r.manager.LastIdentity()
+	if err != nil || !r.CurrentHolds()[wire.PartiesHash(g.Parties)].Covers(block) && len(identity.Departed(g.Parties)) == 0 {
 		return g, err
 	}
-	return r.HolderAfter(g, block) // it may have given the id away, in a change that waits or of which this node got no notice
+	// The group may have given the id away, in a change that waits or of which this node's former key got no notice.
+	if g, err = r.HolderAfter(g, block); ReasonOf(err) == ReasonNoHistory {
+		return nil, errNoGroup(chainID)
+	} else if err == nil && wire.Overlaps(g.Parties, identity.Former) {
+		if doubt := r.agreement.Judge(block, Scope{Change: MovingChainID()}); ReasonOf(doubt) == ReasonHeld {
+			return nil, doubt
+		}
+	}
+	return g, err
 }
 
 // HolderAfter returns the group that had the present chain id of another after a block. It refuses if this node was no party.
@@ -78,8 +87,8 @@ func (r *Reader) HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, er
 		return nil, err
 	}
 	for i, t := range tenures {
-		hasUnknownEnd := i > 0 && t.Until > tenures[i-1].After
-		if hasUnknownEnd || block < t.After || block >= t.Until && i > 0 {
+		// The node has not seen the end of a tenure that is open, although there is a later one.
+		if t.IsOpen && i > 0 || block < t.After || !t.IsOpen && block >= t.Until {
 			continue
 		} else if t.Group == wire.PartiesHash(g.Parties) {
 			return g, nil
@@ -109,7 +118,11 @@ func (r *Reader) anyGroupWith(ctx context.Context, chainID, block uint64) (*stat
 			return g, nil
 		}
 	}
-	return nil, fmt.Errorf("this node is no party of a private group with chain id %d, or no longer: `quorumkit private list` "+
+	return nil, errNoGroup(chainID)
+}
+
+func errNoGroup(chainID uint64) error {
+	return fmt.Errorf("this node is no party of a private group with chain id %d, or no longer: `quorumkit private list` "+
 		"shows its groups, and `quorumkit connect --private-for NAME` starts a new one", chainID)
 }
 

@@ -33,6 +33,7 @@ var NoGroup = common.MaxHash
 type Tenure struct {
 	Group        common.Hash
 	After, Until uint64 // blocks
+	IsOpen       bool   // the group still has the id, and Until is the state's block
 }
 
 // Tenures returns the tenures of a group's present chain id that this node knows, the latest first, and the id's origin. The latest
@@ -43,18 +44,21 @@ func (s *State) Tenures(group common.Hash) ([]Tenure, common.Hash, error) {
 		return nil, present.Origin, err
 	}
 	var all []Tenure
-	until := map[common.Hash]uint64{present.Origin: s.Block}
+	until := map[common.Hash]uint64{}
+	tenure := func(holder common.Hash, after uint64) Tenure {
+		return Tenure{holder, after, cmp.Or(until[holder], s.Block), until[holder] == 0}
+	}
 	err = Each(s.From, Key(OriginKey), nil, func(versioned, origin []byte) (bool, error) { // each group's latest first
 		key, block := versionOf(versioned)
 		if holder := common.Hash(key[1:]); block <= s.Block {
 			if common.BytesToHash(origin) == present.Origin {
-				all = append(all, Tenure{holder, block, cmp.Or(until[holder], s.Block)})
+				all = append(all, tenure(holder, block))
 			}
 			until[holder] = block
 		}
 		return true, nil
 	})
-	all = append(all, Tenure{present.Origin, 0, until[present.Origin]}) // an origin is the hash of its first parties, if of any
+	all = append(all, tenure(present.Origin, 0)) // an origin is the hash of its first parties, if of any
 	slices.SortStableFunc(all, func(a, b Tenure) int { return cmp.Compare(b.After, a.After) })
 	return all, present.Origin, err
 }
