@@ -405,10 +405,10 @@ func TestNewKeyRestoredFromBeforeItsReturn(t *testing.T) {
 	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, []byte{7})
 	c.relay(a, signed, []string{"A", "B", "N"})
 	last := c.commit(c.all()...)
-	c.wantNoOtherAnswersAfterRestore("N", g.Path(), review26Questions(c, last))
+	c.wantNoOtherAnswersAfterRestore("N", g.Path(), questionsAboutGroup(c, last))
 }
 
-func review26Questions(c *consortium, block uint64) [][3]string {
+func questionsAboutGroup(c *consortium, block uint64) [][3]string {
 	return [][3]string{
 		{"eth_getLogs", logsOfBlock(block), "result.#"},
 		{"eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, block), "result.#.logs.#"},
@@ -439,7 +439,7 @@ func TestReturnedKeyRestoredFromItsAbsence(t *testing.T) {
 	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, []byte{7})
 	c.relay(a, signed, []string{"A", "B", "N"})
 	last := c.commit(c.all()...)
-	questions := review26Questions(c, last)
+	questions := questionsAboutGroup(c, last)
 	ask := func(q [3]string) gjson.Result { return OpenPort(t, c.nodes["N"], c.geth, g.Path())(q[0], q[1]) }
 	var first []string
 	for _, q := range questions {
@@ -459,7 +459,7 @@ func TestReturnedKeyRestoredFromItsAbsence(t *testing.T) {
 func TestReturnedKeyLeavesAgain(t *testing.T) {
 	t.Parallel()
 	c, g, contract, _, last := returnWithANewKey(t, "N", false)
-	questions := review26Questions(c, last)
+	questions := questionsAboutGroup(c, last)
 	ask := func(q [3]string) string { return OpenPort(t, c.nodes["N"], c.geth, g.Path())(q[0], q[1]).Get(q[2]).Raw }
 	var first []string
 	for _, q := range questions {

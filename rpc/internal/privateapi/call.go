@@ -75,7 +75,8 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 		return runPrivately, nil
 	}
 	var concerned []common.Address
-	if api.isPrivate(*args.To) {
+	isJudged := api.isPrivate(*args.To) // a recipient that arrives later is left to the usual route
+	if isJudged {
 		concerned = append(concerned, *args.To)
 	}
 	for address, o := range args.Overrides { // simulations give ether to unused accounts, which must not wait for any group
@@ -86,7 +87,7 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	return func(ctx context.Context) (any, error) {
 		if err := api.hadPrivate(ctx, block, concerned); err == nil {
 			return runPrivately(ctx)
-		} else if err != ledger.ErrPublic || usual == nil || api.isPrivate(*args.To) {
+		} else if err != ledger.ErrPublic || usual == nil || isJudged {
 			return nil, passPublic(err)
 		}
 		return usual(ctx)
