@@ -84,14 +84,15 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	offer, vote := wide, wire.Decision{Kind: wire.VoidVote, Block: max(head, wide.first.At.Block()), Span: wire.Span{First: wide.first.At, Last: lastLacking}}
 	wide.Motion = k.chain.NewMotion(vote, g.Parties, absent)
 	wide.SetFlag(wire.FlagExpelled, absent)
-	// The other members may have ended a wide vote while this node was denied.
+	// All other members may have ended a vote while this node was denied. They are no longer asked, so it has to join that one.
+	others := wire.Without(g.Parties, append(slices.Clone(absent), identity.Keys...)...)
 	joined := slices.IndexFunc(ended, func(m *wire.Motion) bool {
-		return m.Decision.IsWide() && !wire.Overlaps(m.Voters(), identity.Keys) && wire.IsSubset(wire.Without(g.Parties, append(m.Voters(), absent...)...), identity.Keys) &&
-			len(m.Voters()) > 0 && len(identity.Departed(m.Voters())) == 0
+		isOffered := m.Decision.IsWide() || slices.Contains(run, m.Decision.Span.Last)
+		return isOffered && len(others) > 0 && wire.IsSubset(others, m.Voters()) && !wire.Overlaps(m.Voters(), identity.Keys)
 	})
-	if lastLacking != 0 && joined >= 0 {
+	if lastLacking != 0 && joined >= 0 && ended[joined].Decision.IsWide() {
 		wide.Decision.Flags = ended[joined].Decision.Flags
-	} else if lastLacking == 0 || !mayBeWide || len(absent) == 0 || len(identity.Outdated(g.Parties, wire.Version5)) > 0 {
+	} else if joined >= 0 || lastLacking == 0 || !mayBeWide || len(absent) == 0 || len(identity.Outdated(g.Parties, wire.Version5)) > 0 {
 		if len(run) == 0 {
 			return nil, nil
 		}
