@@ -51,3 +51,48 @@ func TestTwoReturnedPartiesJoinWhileTheyDenyEachOther(t *testing.T) {
 	}
 	c.untilFree(a, b, third)
 }
+
+// D withholds two payloads and claims version 4, so A casts a narrow vote while B is denied. Then B returns, and D is expelled.
+func TestReturnedPartyIsFreedDespiteACheatsVote(t *testing.T) {
+	t.Parallel()
+	for _, trick := range []string{"none", "shorter vote afterwards", "same vote alone before"} {
+		t.Run(trick, func(t *testing.T) {
+			t.Parallel()
+			c, a, b, d := finalBoxes(t)
+			c.holdByMarker(abd)
+			c.holdByMarker(abd)
+			c.commit(c.all()...)
+			c.edit("D", func(m *fakeManager) { m.version = wire.Version4 }, a, d)
+			c.edit("B", hasLeft, a, d)
+			offer, err := d.Offer(wire.PartiesHash(abd))
+			if err != nil || offer == nil || offer.IsWide || offer.Count != 2 {
+				t.Fatalf("setup: %+v, %v", offer, err)
+			}
+			forged := offer.Motion
+			forged.Decision.Number = 100
+			publish := func() {
+				if _, err := d.PublishAlone(c.Context(), forged); err != nil {
+					t.Fatal("setup: ", err)
+				}
+				c.commit(a, b, d)
+			}
+			if trick == "same vote alone before" {
+				forged.SetFlag(wire.FlagAbsent, []string{"A", "B"})
+				publish()
+				c.void(a)
+			} else {
+				c.void(a, d)
+			}
+			c.untilFree(a)
+			if trick == "shorter vote afterwards" {
+				forged.Decision.Span.Last = forged.Decision.Span.First
+				publish()
+			}
+			c.edit("B", isAllowed, a, b, d)
+			c.edit("D", hasLeft, a, b)
+			c.commit(a, b)
+			c.void(b)
+			c.untilFree(a, b)
+		})
+	}
+}

@@ -80,7 +80,7 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 		return nil, err
 	}
 	absent := identity.Departed(g.Parties)
-	open, ended := k.Registry.VotesFrom(group, wide.first.At)
+	_, ended := k.Registry.VotesFrom(group, wide.first.At)
 	offer, vote := wide, wire.Decision{Kind: wire.VoidVote, Block: max(head, wide.first.At.Block()), Span: wire.Span{First: wide.first.At, Last: lastLacking}}
 	wide.Motion = k.chain.NewMotion(vote, g.Parties, absent)
 	wide.SetFlag(wire.FlagExpelled, absent)
@@ -88,7 +88,7 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	others := wire.Without(g.Parties, append(slices.Clone(absent), identity.Keys...)...)
 	joined := slices.IndexFunc(ended, func(m *wire.Motion) bool {
 		isOffered := m.Decision.IsWide() || slices.Contains(run, m.Decision.Span.Last)
-		return isOffered && len(others) > 0 && wire.IsSubset(others, m.Voters()) && !wire.Overlaps(m.Voters(), identity.Keys)
+		return isOffered && len(others) > 0 && wire.IsSubset(others, k.Registry.Approvers(m)) && !wire.Overlaps(m.Voters(), identity.Keys)
 	})
 	if lastLacking != 0 && joined >= 0 && ended[joined].Decision.IsWide() {
 		wide.Decision.Flags = ended[joined].Decision.Flags
@@ -96,9 +96,15 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 		if len(run) == 0 {
 			return nil, nil
 		}
-		open, ended = k.Registry.VotesFrom(group, run[0])
-		for _, other := range slices.Concat(open, ended) { // it joins another party's vote if that covers no more
-			if last := slices.Index(run, other.Decision.Span.Last); last >= 0 && !other.Decision.IsWide() {
+		var votes []*wire.Motion
+		if joined >= 0 && ended[joined].Decision.Span.First == run[0] {
+			votes = ended[joined : joined+1]
+		} else {
+			votes = slices.Concat(k.Registry.VotesFrom(group, run[0]))
+		}
+		for _, other := range votes { // it joins a member's vote if that covers no more
+			isOfMember := len(wire.Without(k.Registry.Approvers(other), absent...)) > 0
+			if last := slices.Index(run, other.Decision.Span.Last); last >= 0 && !other.Decision.IsWide() && isOfMember {
 				run = run[:last+1]
 			}
 		}
