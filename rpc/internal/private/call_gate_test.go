@@ -49,23 +49,7 @@ func TestGuardCoversTheNoncesOfAFormerGroup(t *testing.T) {
 	if first != hexutil.EncodeUint64(g.FirstNonce+1) {
 		t.Fatal("the scene is wrong:", first)
 	}
-	c.edit("B", func(m *fakeManager) {
-		m.payloads, m.isCutOff = maps.Clone(m.payloads), true
-		for hash, payload := range m.payloads {
-			if call := wire.Decode(payload.Payload); call != nil && len(call.Signed) > 0 {
-				damaged := *payload
-				call.Signed = append([]byte{}, call.Signed...)
-				call.Signed[len(call.Signed)-1] ^= 1
-				damaged.Payload, _ = call.Encode()
-				m.payloads[hash] = &damaged
-			}
-		}
-	})
-	b := c.rebuild("B")
-	c.commit(b)
-	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, marker)); answer.Get("error.data.reason").Str != "stopped" {
-		t.Fatal("the scene is wrong:", answer.Raw)
-	}
+	c.stopByDamage(marker, damageSignature)
 	for _, at := range []string{hexutil.EncodeUint64(block), "latest", "pending"} {
 		if now := ask(at); now != "" && now != first {
 			t.Errorf("the nonce at %s was %s, and is %s", at, first, now)
@@ -184,23 +168,7 @@ func TestSignedTransactionAfterAStoppedHolderHasOneReceipt(t *testing.T) {
 	c.commit(c.all()...)
 	c.change(c.nodes, "A", removing("D", contract))
 	c.commit(c.all()...)
-	c.edit("B", func(m *fakeManager) {
-		m.payloads, m.isCutOff = maps.Clone(m.payloads), true
-		for hash, payload := range m.payloads {
-			if call := wire.Decode(payload.Payload); call != nil && len(call.Signed) > 0 {
-				damaged := *payload
-				call.Signed = append([]byte{}, call.Signed...)
-				call.Signed[len(call.Signed)-1] ^= 1
-				damaged.Payload, _ = call.Encode()
-				m.payloads[hash] = &damaged
-			}
-		}
-	})
-	b := c.rebuild("B")
-	c.commit(b)
-	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, marker)); answer.Get("error.data.reason").Str != "stopped" {
-		t.Fatal("the scene is wrong:", answer.Raw)
-	}
+	b := c.stopByDamage(marker, damageSignature)
 	c.edit("B", func(m *fakeManager) { m.isCutOff = false })
 	signed, _ = c.signWith(g.ChainID, g.FirstNonce+1, &contract, []byte{8})
 	next := c.relay(a, signed, ab)
@@ -262,19 +230,15 @@ func TestReturnWithANewKeyKeepsOldLogs(t *testing.T) {
 	t.Parallel()
 	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
 	a, b := c.nodes["A"], c.nodes["B"]
-	c.stops["N"]()
-	delete(c.nodes, "N")
+	c.takeAway("N")
 	_, contract := c.private(a, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), abc...)
 	c.commit(c.all()...)
 	c.private(a, 0, &contract, []byte{19, 19}, abc...)
 	c.commit(c.all()...)
-	c.stops["C"]()
-	delete(c.nodes, "C")
+	c.takeAway("C")
 	c.edit("C", hasLeft, a, b)
 	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("C", contract))
-	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
-	c.startWith("N", c.stores["C"])
-	c.commit(c.all()...)
+	c.continueCAs("N")
 	c.change(c.nodes, "A", adding("N", contract))
 	c.private(a, 0, &contract, []byte{1}, "A", "B", "N")
 	block := c.commit(c.all()...)

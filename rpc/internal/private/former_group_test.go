@@ -138,28 +138,6 @@ func TestGroupURLWaitsForAnEarlierGroupThatIsPaused(t *testing.T) {
 	})
 }
 
-// stopByShorterCall damages the data of a call in B's payloads, and returns B after the rebuild in which its guard has noticed that.
-func (c *consortium) stopByShorterCall(tx common.Hash, data []byte) *Node {
-	c.Helper()
-	c.edit("B", func(m *fakeManager) {
-		m.payloads, m.isCutOff = maps.Clone(m.payloads), true
-		for hash, payload := range m.payloads {
-			if call := wire.Decode(payload.Payload); call != nil && bytes.Equal(call.Data, data) {
-				damaged := *payload
-				call.Data = data[1:]
-				damaged.Payload, _ = call.Encode()
-				m.payloads[hash] = &damaged
-			}
-		}
-	})
-	b := c.rebuild("B")
-	c.commit(b)
-	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx)); answer.Get("error.data.reason").Str != "stopped" {
-		c.Fatal("the scene is wrong:", answer.Raw)
-	}
-	return b
-}
-
 // The group gets another party, and keeps its chain id and URL. The questions name a block from before that.
 func TestGroupURLKeepsItsOldState(t *testing.T) {
 	t.Parallel()
@@ -327,4 +305,42 @@ func TestReturnWaitsForAChangeWhoseTextIsLost(t *testing.T) {
 	if want, got := c.digests(c.nodes["A"])[contract], c.digests(x)[contract]; want != got {
 		t.Errorf("the digest is %v at A, and %v at C", want, got)
 	}
+}
+
+// stopByDamage changes some calls in B's payloads, and returns B after the rebuild in which its guard has noticed that.
+func (c *consortium) stopByDamage(tx common.Hash, damages func(*wire.Transaction) bool) *Node {
+	c.Helper()
+	c.edit("B", func(m *fakeManager) {
+		m.payloads, m.isCutOff = maps.Clone(m.payloads), true
+		for hash, payload := range m.payloads {
+			if call := wire.Decode(payload.Payload); call != nil && damages(call) {
+				damaged := *payload
+				damaged.Payload, _ = call.Encode()
+				m.payloads[hash] = &damaged
+			}
+		}
+	})
+	b := c.rebuild("B")
+	c.commit(b)
+	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx)); answer.Get("error.data.reason").Str != "stopped" {
+		c.Fatal("the scene is wrong:", answer.Raw)
+	}
+	return b
+}
+
+func (c *consortium) stopByShorterCall(tx common.Hash, data []byte) *Node {
+	c.Helper()
+	return c.stopByDamage(tx, func(call *wire.Transaction) bool {
+		isMeant := bytes.Equal(call.Data, data)
+		call.Data = data[1:]
+		return isMeant
+	})
+}
+
+func damageSignature(call *wire.Transaction) bool {
+	if len(call.Signed) == 0 {
+		return false
+	}
+	call.Signed[len(call.Signed)-1] ^= 1
+	return true
 }

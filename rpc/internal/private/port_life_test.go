@@ -143,7 +143,7 @@ func (l *portLife) losePayloads(party string) {
 			}
 			part.offerTo(m)
 		})
-		l.settle(party)
+		l.untilRead(party)
 		if share == 10 {
 			l.untilFree(l.nodes[party])
 		}
@@ -169,18 +169,6 @@ func (l *portLife) damagePayload(party string) {
 		}
 	})
 	l.rebuild(party)
-	l.settle(party)
+	l.untilRead(party)
 	l.ask(party, false, l.blocks...)
-}
-
-// settle waits until a node has taken in all its payloads.
-func (l *portLife) settle(party string) {
-	x := l.nodes[party]
-	l.until("the node has read its payloads", func() bool {
-		cursor, _ := x.Store.Cursor()
-		l.Lock()
-		defer l.Unlock()
-		return int(*cursor) == len(l.managers[party].arrivals)
-	})
-	l.commit(x)
 }

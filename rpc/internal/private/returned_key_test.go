@@ -24,20 +24,16 @@ func TestReturnWithANewKeyLacksTheCreation(t *testing.T) {
 	t.Parallel()
 	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
 	a, b := c.nodes["A"], c.nodes["B"]
-	c.stops["N"]()
-	delete(c.nodes, "N")
+	c.takeAway("N")
 	code := creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0)
 	_, contract := c.private(a, 0, nil, code, abc...)
 	c.commit(c.all()...)
 	c.private(a, 0, &contract, []byte{19, 19}, abc...)
 	c.commit(c.all()...)
-	c.stops["C"]()
-	delete(c.nodes, "C")
+	c.takeAway("C")
 	c.edit("C", hasLeft, a, b)
 	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("C", contract))
-	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
-	c.startWith("N", c.stores["C"])
-	c.commit(c.all()...)
+	c.continueCAs("N")
 	c.change(c.nodes, "A", adding("N", contract))
 	c.private(a, 0, &contract, []byte{1}, "A", "B", "N")
 	block := c.commit(c.all()...)
@@ -81,19 +77,15 @@ func TestRemovedPartyHoldsAReturnWithANewKey(t *testing.T) {
 			t.Parallel()
 			c := newConsortium(newNetwork(t, "A", "B", "C", "D", "N").upgrade(), 0)
 			a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
-			c.stops["N"]()
-			delete(c.nodes, "N")
+			c.takeAway("N")
 			_, contract := c.private(a, 0, nil, box, allParties...)
 			c.commit(c.all()...)
-			c.stops["C"]()
-			delete(c.nodes, "C")
+			c.takeAway("C")
 			c.edit("C", hasLeft, a, b, d)
 			c.change(c.nodes, "A", removing("C", contract))
 			c.edit("D", hasLeft, a, b)
 			c.change(map[string]*Node{"A": a, "B": b}, "A", removing("D", contract))
-			c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
-			c.startWith("N", c.stores["C"])
-			c.commit(c.all()...)
+			c.continueCAs("N")
 			if cheats {
 				c.holdByMarker(allParties)
 				c.commit(c.all()...)
@@ -128,19 +120,15 @@ func TestReturnWithANewKeyRefusesItsAbsence(t *testing.T) {
 	t.Parallel()
 	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
 	a, b := c.nodes["A"], c.nodes["B"]
-	c.stops["N"]()
-	delete(c.nodes, "N")
+	c.takeAway("N")
 	_, contract := c.private(a, 0, nil, box, abc...)
 	c.commit(c.all()...)
-	c.stops["C"]()
-	delete(c.nodes, "C")
+	c.takeAway("C")
 	c.edit("C", hasLeft, a, b)
 	c.change(c.nodes, "A", removing("C", contract))
 	c.set(a, 0, contract, 0, 42, "B")
 	away := c.commit(c.all()...)
-	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
-	c.startWith("N", c.stores["C"])
-	c.commit(c.all()...)
+	c.continueCAs("N")
 	c.change(c.nodes, "A", adding("N", contract))
 	c.commit(c.all()...)
 	slot := fmt.Sprintf(`["%v","0x0","0x%x"]`, contract, away)
@@ -165,23 +153,8 @@ func TestCallReadsTheHeirOfAStoppedGroup(t *testing.T) {
 	c.change(c.nodes, "A", adding("C", contract))
 	c.commit(c.all()...)
 	var intact map[string]*tm.Payload
-	c.edit("B", func(m *fakeManager) {
-		intact, m.payloads, m.isCutOff = m.payloads, maps.Clone(m.payloads), true
-		for hash, payload := range m.payloads {
-			if call := wire.Decode(payload.Payload); call != nil && len(call.Signed) > 0 {
-				damaged := *payload
-				call.Signed = slices.Clone(call.Signed)
-				call.Signed[len(call.Signed)-1] ^= 1
-				damaged.Payload, _ = call.Encode()
-				m.payloads[hash] = &damaged
-			}
-		}
-	})
-	b := c.rebuild("B")
-	c.commit(b)
-	if answer := c.portOf(b)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, marker)); answer.Get("error.data.reason").Str != "stopped" {
-		t.Fatal("the scene is wrong:", answer.Raw)
-	}
+	c.edit("B", func(m *fakeManager) { intact = m.payloads })
+	b := c.stopByDamage(marker, damageSignature)
 	c.edit("B", func(m *fakeManager) { m.isCutOff = false })
 	signed, _ = c.signWith(g.ChainID, g.FirstNonce+1, nil, box)
 	c.relay(a, signed, allParties)
@@ -211,21 +184,17 @@ func returnWithANewKey(t *testing.T, key string, asksBefore bool) (c *consortium
 	}
 	c = newConsortium(n, 0)
 	a, b := c.nodes["A"], c.nodes["B"]
-	c.stops[key]()
-	delete(c.nodes, key)
+	c.takeAway(key)
 	_, contract = c.private(a, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), abc...)
 	c.commit(c.all()...)
 	g = c.groupAt(a, abc)
-	c.stops["C"]()
-	delete(c.nodes, "C")
+	c.takeAway("C")
 	c.edit("C", hasLeft, a, b)
 	c.change(c.nodes, "A", removing("C", contract))
 	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, []byte{7})
 	c.relay(a, signed, ab)
 	away = c.commit(c.all()...)
-	c.edit(key, func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
-	c.startWith(key, c.stores["C"])
-	c.commit(c.all()...)
+	c.continueCAs(key)
 	if asksBefore {
 		OpenPort(t, c.nodes[key], c.geth, g.Path())("eth_blockNumber", "[]")
 	}
@@ -296,20 +265,16 @@ func TestNewKeyKeepsOldReads(t *testing.T) {
 	t.Parallel()
 	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
 	a, b := c.nodes["A"], c.nodes["B"]
-	c.stops["N"]()
-	delete(c.nodes, "N")
+	c.takeAway("N")
 	_, contract := c.private(a, 0, nil, box, abc...)
 	c.commit(c.all()...)
 	c.set(a, 0, contract, 0, 42, abc...)
 	c.commit(c.all()...)
 	slot := fmt.Sprintf(`["%v","0x0","0x%x"]`, contract, c.commit(c.all()...))
 	first := c.portOf(c.nodes["C"])("eth_getStorageAt", slot).Get("result").Str
-	c.stops["C"]()
-	delete(c.nodes, "C")
+	c.takeAway("C")
 	c.edit("C", hasLeft, a, b)
-	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
-	c.startWith("N", c.stores["C"])
-	c.commit(c.all()...)
+	c.continueCAs("N")
 	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: []string{"C"}, Add: []string{"N"}})
 	c.commit(c.all()...)
 	if now := c.portOf(c.nodes["N"])("eth_getStorageAt", slot); first == "" || now.Get("result").Str != first {
@@ -388,17 +353,13 @@ func TestNewKeyRestoredFromBeforeItsReturn(t *testing.T) {
 	t.Parallel()
 	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
 	a, b := c.nodes["A"], c.nodes["B"]
-	c.stops["N"]()
-	delete(c.nodes, "N")
+	c.takeAway("N")
 	_, contract := c.private(a, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), abc...)
 	c.commit(c.all()...)
 	g := c.groupAt(a, abc)
-	c.stops["C"]()
-	delete(c.nodes, "C")
+	c.takeAway("C")
 	c.edit("C", hasLeft, a, b)
-	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
-	c.startWith("N", c.stores["C"])
-	c.commit(c.all()...)
+	c.continueCAs("N")
 	c.backUp("N")
 	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: []string{"C"}, Add: []string{"N"}})
 	c.commit(c.all()...)
@@ -421,18 +382,14 @@ func TestReturnedKeyRestoredFromItsAbsence(t *testing.T) {
 	t.Parallel()
 	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
 	a, b := c.nodes["A"], c.nodes["B"]
-	c.stops["N"]()
-	delete(c.nodes, "N")
+	c.takeAway("N")
 	_, contract := c.private(a, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), abc...)
 	c.commit(c.all()...)
 	g := c.groupAt(a, abc)
-	c.stops["C"]()
-	delete(c.nodes, "C")
+	c.takeAway("C")
 	c.edit("C", hasLeft, a, b)
 	c.change(c.nodes, "A", removing("C", contract))
-	c.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
-	c.startWith("N", c.stores["C"])
-	c.commit(c.all()...)
+	c.continueCAs("N")
 	c.backUp("N")
 	c.change(c.nodes, "A", adding("N", contract))
 	c.commit(c.all()...)
@@ -477,4 +434,17 @@ func TestReturnedKeyLeavesAgain(t *testing.T) {
 	later := c.commit(c.all()...)
 	c.wantAnswerOfA("N", g.Path(), "eth_getLogs", logsOfBlock(later), "result.#")
 	c.wantAnswerOfA("N", g.Path(), "eth_getTransactionCount", fmt.Sprintf(`["%v","latest"]`, c.account(3)), "result")
+}
+
+// takeAway stops a party's node, and leaves it out from then on.
+func (c *consortium) takeAway(party string) {
+	c.stops[party]()
+	delete(c.nodes, party)
+}
+
+// continueCAs starts C's node, with its stores, under a new key.
+func (c *consortium) continueCAs(key string) {
+	c.edit(key, func(m *fakeManager) { m.former, m.payloads = []string{"C"}, maps.Clone(c.managers["C"].payloads) })
+	c.startWith(key, c.stores["C"])
+	c.commit(c.all()...)
 }
