@@ -21,7 +21,7 @@ type indexer struct {
 	*consortium
 	publicBox common.Address
 	ports     map[*Node]func(path string) Port
-	urls      map[string][]string         // of the groups that each party has been in
+	urls      map[string][]string         // of the groups that each node has been in, by its name
 	aliases   map[common.Hash]common.Hash // the signed hashes, by marker
 	oneIn     uint32                      // of the questions is asked, always the same ones
 }
@@ -38,18 +38,17 @@ func newIndexer(n *network, seed uint64) *indexer {
 
 // ask asks a node about some blocks. Unless it must answer, it may refuse.
 func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
-	x := i.nodes[party]
+	x, node := i.nodes[party], i.managers[party].name // a node keeps its name with a new key
 	for _, contract := range i.contracts {
 		if parties, err := x.WritableParties(contract); err == nil {
-			listed := "/private/node" + strings.Join(parties, ",node")
-			i.urls[party] = wire.Union(i.urls[party], []string{i.groupAt(x, parties).Path(), listed})
+			i.urls[node] = wire.Union(i.urls[node], []string{i.groupAt(x, parties).Path(), i.listedURL(parties)})
 		}
 	}
 	if i.ports[x] == nil {
 		i.ports[x] = OpenURLs(i.T, x, i.geth, false)
 	}
 	urls := i.ports[x]
-	for _, path := range append([]string{"/", "/ordered"}, i.urls[party]...) {
+	for _, path := range append([]string{"/", "/ordered"}, i.urls[node]...) {
 		port, chain := urls(path), chainAt(urls, path)
 		for _, block := range blocks {
 			for _, question := range i.questions(path, chain, block) {
@@ -62,12 +61,20 @@ func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 					if mustAnswer && answer.Get("error").Exists() && !isOfOtherParties && reason != ledger.ReasonNoHistory {
 						i.Fatalf("%s at %s, %s: %s", party, path, question, answer.Raw)
 					}
-				} else if i.record(result.Raw, party, chain, question, block.Hash()); len(i.changed) > 0 {
+				} else if i.record(result.Raw, node, chain, question, block.Hash()); len(i.changed) > 0 {
 					i.Fatalf("at %s: %s\n%+v", path, i.changed[0], x.Status())
 				}
 			}
 		}
 	}
+}
+
+func (i *indexer) listedURL(parties []string) string {
+	var names []string
+	for _, party := range parties {
+		names = append(names, i.managers[party].name)
+	}
+	return "/private/" + strings.Join(names, ",")
 }
 
 // chainAt returns the chain id of a private URL, or "" if it refuses, and otherwise the path. Both URLs of a group must give the same
@@ -103,6 +110,11 @@ func (i *indexer) questions(path, chain string, block *types.Block) (all []strin
 			code := program.New().Push(contract).Op(vm.EXTCODESIZE, vm.CHAINID, vm.ADD, vm.PUSH0, vm.MSTORE).Return(0, 32)
 			add(`eth_call [{"data":"0x%x"},"0x%x"]`, code.Bytes(), number)
 		}
+		if chain == "/" || isOfGroup {
+			for _, call := range callsWithOverrides(contract, isOfGroup) {
+				add(`eth_call [%s,"0x%x",%s]`, call[0], number, call[1])
+			}
+		}
 	}
 	for _, tx := range block.Transactions() {
 		add(`eth_getTransactionReceipt ["%v"]`, tx.Hash())
@@ -111,4 +123,18 @@ func (i *indexer) questions(path, chain string, block *types.Block) (all []strin
 		}
 	}
 	return all
+}
+
+// callsWithOverrides returns calls that read a box, each with its overrides.
+func callsWithOverrides(contract common.Address, isOfGroup bool) [][2]string {
+	read := func(to common.Address) string { return fmt.Sprintf(`{"to":"%v","data":"0x%x"}`, to, word(0)) }
+	code := program.New().Push(contract).Op(vm.EXTCODESIZE, vm.PUSH0, vm.SLOAD, vm.ADD, vm.PUSH0, vm.MSTORE).Return(0, 32).Bytes()
+	calls := [][2]string{
+		{read(contract), fmt.Sprintf(`{"%v":{"stateDiff":{"0x%x":"0x%x"}}}`, contract, word(1), word(2))},
+		{read(contract), fmt.Sprintf(`{"%v":{"code":"0x%x"}}`, contract, code)},
+	}
+	if unused := (common.Address{0xab}); isOfGroup { // at the plain URL, such code sees only the public chain
+		calls = append(calls, [2]string{read(unused), fmt.Sprintf(`{"%v":{"code":"0x%x"}}`, unused, code)})
+	}
+	return calls
 }

@@ -302,7 +302,7 @@ func (m *fakeManager) find(name []byte) *tm.Payload {
 func (m *fakeManager) offerTo(other *fakeManager) {
 	for _, hash := range slices.Sorted(maps.Keys(m.payloads)) {
 		var content struct{ Parties []string }
-		if json.Unmarshal(m.payloads[hash].Payload, &content); slices.Contains(content.Parties, other.party) && other.payloads[hash] == nil {
+		if json.Unmarshal(m.payloads[hash].Payload, &content); wire.Overlaps(content.Parties, other.keys()) && other.payloads[hash] == nil {
 			other.take([]byte(hash), m.payloads[hash])
 		}
 	}

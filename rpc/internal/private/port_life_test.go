@@ -16,21 +16,24 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// Parties write to their contracts, leave them and return. Then some nodes are restored with a part of their payloads, or run a
-// damaged one. Whatever a node has answered at one of its URLs, it later answers the same or refuses.
+// Parties write to their contracts, leave them and return, and in most lives C's node gets a new key. Then some nodes are restored with
+// a part of their payloads, or run a damaged one. Whatever a node has answered at one of its URLs, it later answers the same or refuses.
 func TestPortKeepsItsAnswers(t *testing.T) {
 	t.Parallel()
 	for offset := range *lives {
 		t.Run(fmt.Sprint("SEED=", seed()+offset), func(t *testing.T) {
 			t.Parallel()
 			l := newPortLife(t, seed()+offset)
-			for range 7 {
-				l.round()
+			renewal := l.IntN(9)
+			for round := range 7 {
+				if l.round(); round == renewal {
+					l.renewKey()
+				}
 			}
 
-			l.losePayloads(oneOf(l.consortium, allParties))
-			l.losePayloads(oneOf(l.consortium, []string{"C", "D"})) // they leave most often
-			l.damagePayload(oneOf(l.consortium, allParties))
+			l.losePayloads(oneOf(l.consortium, l.parties))
+			l.losePayloads(oneOf(l.consortium, l.parties[2:])) // they leave most often
+			l.damagePayload(oneOf(l.consortium, l.parties))
 			t.Log(len(l.answers), "answers;", l.counts)
 		})
 	}
@@ -38,18 +41,21 @@ func TestPortKeepsItsAnswers(t *testing.T) {
 
 type portLife struct {
 	*indexer
-	blocks []*types.Block // that have calls
+	blocks    []*types.Block // that have calls
+	parties   []string       // the nodes' present keys
+	partiesOf map[common.Address][]string
 }
 
 func newPortLife(t *testing.T, seed uint64) *portLife {
-	l := &portLife{indexer: newIndexer(newNetwork(t, allParties...).upgrade(), seed)}
+	l := &portLife{indexer: newIndexer(newNetwork(t, allParties...).upgrade(), seed), parties: allParties}
+	l.partiesOf = map[common.Address][]string{}
 	l.awaitTagsOnly(l.all()...)
 	l.publicBox = crypto.CreateAddress(l.account(1), 0)
 	l.public(1, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0))
 	for range 1 + l.IntN(2) {
 		parties := oneOf(l.consortium, [][]string{ab, abc, abc, abd})
 		_, contract := l.private(l.nodes["A"], 0, nil, box, parties...)
-		l.contracts = append(l.contracts, contract)
+		l.contracts, l.partiesOf[contract] = append(l.contracts, contract), parties
 	}
 	l.commit(l.all()...)
 	return l
@@ -58,12 +64,7 @@ func newPortLife(t *testing.T, seed uint64) *portLife {
 // anyContract returns a contract, its parties, and one of them.
 func (l *portLife) anyContract() (contract common.Address, parties []string, party string) {
 	contract = oneOf(l.consortium, l.contracts)
-	for _, each := range allParties {
-		if found, err := l.nodes[each].WritableParties(contract); err == nil {
-			parties = found
-		}
-	}
-	return contract, parties, oneOf(l.consortium, parties)
+	return contract, l.partiesOf[contract], oneOf(l.consortium, l.partiesOf[contract])
 }
 
 func (l *portLife) round() {
@@ -96,11 +97,11 @@ func (l *portLife) round() {
 			l.Fatal(err)
 		}
 		l.blocks = append(l.blocks, block)
-		for _, party := range allParties {
+		for _, party := range l.parties {
 			l.ask(party, true, block)
 		}
 	}
-	if party := oneOf(l.consortium, allParties); l.IntN(3) == 0 {
+	if party := oneOf(l.consortium, l.parties); l.IntN(3) == 0 {
 		l.backUp(party)
 		l.commit(l.all()...)
 	}
@@ -112,7 +113,7 @@ func (l *portLife) changeParties() {
 	contract, parties, proposer := l.anyContract()
 	yes, no := true, false
 	request := wire.ChangeRequest{Contracts: []common.Address{contract}, KeepChainID: oneOf(l.consortium, []*bool{nil, nil, &yes, &no})}
-	for _, party := range wire.Union([]string{oneOf(l.consortium, allParties), oneOf(l.consortium, []string{"C", "D"})}) {
+	for _, party := range wire.Union([]string{oneOf(l.consortium, l.parties), oneOf(l.consortium, l.parties[2:])}) {
 		if !slices.Contains(parties, party) {
 			request.Add = append(request.Add, party)
 		} else if party != proposer {
@@ -120,9 +121,45 @@ func (l *portLife) changeParties() {
 		}
 	}
 	if _, err := l.nodes[proposer].PlanChange(l.Context(), request); err == nil {
-		l.change(l.nodes, proposer, request)
-		l.Logf("up to block %d, %v of %q: added %q, removed %q", l.commit(l.all()...), contract, parties, request.Add, request.Remove)
+		l.carryOut(proposer, request)
 	}
+}
+
+func (l *portLife) carryOut(proposer string, request wire.ChangeRequest) {
+	l.Logf("after block %d, with %q, %s proposes %+v", l.nodes[proposer].Block(), l.partiesOf[request.Contracts[0]], proposer, request)
+	l.change(l.nodes, proposer, request)
+	for _, contract := range request.Contracts {
+		parties := wire.Union(l.partiesOf[contract], request.Add, slices.Collect(maps.Values(request.Replace)))
+		l.partiesOf[contract] = wire.Without(parties, slices.Concat(request.Remove, slices.Collect(maps.Keys(request.Replace)))...)
+	}
+	l.commit(l.all()...)
+}
+
+// renewKey gives C's node the key N. The others remove the old key from some contracts while the node is away, and it gets no notice
+// of that. The remaining contracts get the new key in its place.
+func (l *portLife) renewKey() {
+	l.takeAway("C")
+	l.edit("C", hasLeft, l.all()...)
+	for _, contract := range l.contracts {
+		if others := wire.Without(l.partiesOf[contract], "C"); len(others) > 0 && len(others) < len(l.partiesOf[contract]) && l.IntN(2) == 0 {
+			l.carryOut(oneOf(l.consortium, others), removing("C", contract))
+		}
+	}
+	renewed := l.manager("N")
+	l.edit("C", func(old *fakeManager) {
+		l.managers["N"], renewed.name, renewed.version = renewed, old.name, old.version
+	}, l.all()...)
+	l.parties, l.everHad["N"] = []string{"A", "B", "N", "D"}, l.everHad["C"]
+	l.continueCAs("N")
+	for _, contract := range l.contracts {
+		if parties := l.partiesOf[contract]; slices.Contains(parties, "C") {
+			proposer := oneOf(l.consortium, parties)
+			l.nodes["C"] = l.nodes["N"] // it proposes with its former key
+			l.carryOut(proposer, replacing("C", "N", contract))
+			delete(l.nodes, "C")
+		}
+	}
+	l.counts["new keys"]++
 }
 
 // losePayloads restores a node, which first gets its newest payloads back, then some of the older ones, and then all.

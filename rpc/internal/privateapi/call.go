@@ -63,40 +63,9 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	if hasRecipients && req.Method == "eth_estimateGas" {
 		return runPrivately, nil
 	}
-	usual, err := api.routeByRecipient(req, hasRecipients, runPrivately)
-	if req.NumParams() <= 2 {
-		return usual, err
-	}
 	// A call that changes the state of a private contract first is private. At a private URL, so is code that it brings along.
-	args, block, decodeErr := decodeCall(req)
-	if decodeErr != nil || args.To == nil || len(args.Overrides) == 0 {
-		return usual, err
-	} else if url != nil && args.Overrides.HasCode(*args.To) {
-		return runPrivately, nil
-	}
-	var concerned []common.Address
-	isJudged := api.isPrivate(*args.To) // a recipient that arrives later is left to the usual route
-	if isJudged {
-		concerned = append(concerned, *args.To)
-	}
-	for address, o := range args.Overrides { // simulations give ether to unused accounts, which must not wait for any group
-		if api.isPrivate(address) || o.Code != nil || o.State != nil || o.StateDiff != nil {
-			concerned = append(concerned, address)
-		}
-	}
-	return func(ctx context.Context) (any, error) {
-		if err := api.hadPrivate(ctx, block, concerned); err == nil {
-			return runPrivately(ctx)
-		} else if err != ledger.ErrPublic || usual == nil || isJudged {
-			return nil, passPublic(err)
-		}
-		return usual(ctx)
-	}, err
-}
-
-// routeByRecipient is routeCall for a call whose overrides do not make it private.
-func (api *API) routeByRecipient(req *jsonrpc.Request, hasRecipients bool, runPrivately methods.Handler) (methods.Handler, error) {
-	if to := common.HexToAddress(req.FirstParam().Get("to").Str); to != multicall3 && api.public.Contains(to) && !api.isPrivate(to) {
+	overrides, concerned := api.overridden(req)
+	if to := common.HexToAddress(first.Get("to").Str); concerned == nil && to != multicall3 && api.public.Contains(to) && !api.isPrivate(to) {
 		return nil, nil // most calls end here, before they are decoded
 	}
 	var call struct {
@@ -110,24 +79,49 @@ func (api *API) routeByRecipient(req *jsonrpc.Request, hasRecipients bool, runPr
 	switch {
 	case err != nil:
 		return nil, nil // geth says what is wrong with it
-	case call.To == nil && hasRecipients:
+	case call.To == nil && hasRecipients, call.To != nil && url != nil && overrides.HasCode(*call.To):
 		return runPrivately, nil
 	case call.To == nil && req.Method == "eth_call": // libraries run code in this way, such as a multicall that is not deployed
 		if contract, ok := api.privateContractIn(data); ok {
 			return nil, errCannotSee(contract, "a call without recipient and parties", "a private URL")
 		}
 		return nil, nil
-	case call.To == nil, len(data) == 0 && req.Method == "eth_estimateGas" && !api.isPrivate(*call.To): // a transfer
+	case call.To == nil:
 		return nil, nil
+	case len(data) == 0 && req.Method == "eth_estimateGas" && !api.isPrivate(*call.To): // a transfer waits for no group
+		if concerned == nil {
+			return nil, nil
+		}
 	case *call.To == multicall3 && req.Method != "eth_estimateGas":
-		return func(ctx context.Context) (any, error) {
-			if err := api.hadPrivate(ctx, block, addressesIn(data)); err != nil {
-				return nil, passPublic(err)
-			}
-			return runPrivately(ctx)
-		}, nil
+		concerned = append(concerned, addressesIn(data)...)
+	case concerned == nil:
+		return api.routeContract(*call.To, runPrivately), nil
+	default:
+		concerned = append(concerned, *call.To)
 	}
-	return api.routeContract(*call.To, runPrivately), nil
+	return func(ctx context.Context) (any, error) {
+		if err := api.hadPrivate(ctx, block, concerned); err != nil {
+			return nil, passPublic(err)
+		}
+		return runPrivately(ctx)
+	}, nil
+}
+
+// overridden returns a call's state overrides, and those of their addresses that may have a private contract.
+func (api *API) overridden(req *jsonrpc.Request) (overrides wire.Overrides, concerned []common.Address) {
+	if req.NumParams() <= 2 {
+		return nil, nil
+	}
+	args, _, err := decodeCall(req)
+	if err != nil {
+		return nil, nil // the route of its recipient says what is wrong
+	}
+	for address, o := range args.Overrides { // simulations give ether to unused accounts, which must not wait for any group
+		if api.isPrivate(address) || o.Code != nil || o.State != nil || o.StateDiff != nil {
+			concerned = append(concerned, address)
+		}
+	}
+	return args.Overrides, concerned
 }
 
 // needsGethCheck reports whether a call has parts that geth may refuse, and that the executor does not look at.
@@ -258,12 +252,15 @@ func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrH
 // callAt returns the call for the executor, and the view of its block.
 func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*wire.Transaction, *ledger.View, error) {
 	scope := ledger.Scope{ReadsState: true} // the executor judges the contracts that these call
-	if args.To != nil && api.isPrivate(*args.To) {
-		scope.Addresses = []common.Address{*args.To}
-	} else if args.To != nil && *args.To == multicall3 {
+	if args.To != nil && *args.To == multicall3 {
 		scope.Addresses = slices.DeleteFunc(addressesIn(args.Data), func(a common.Address) bool { return !api.isPrivate(a) })
+	} else if args.To != nil && (api.isPrivate(*args.To) || !args.IsTrial) { // a contract that the node lacks would have other parties
+		scope.Addresses = []common.Address{*args.To}
 	}
 	view, err := api.enter(ctx, block, scope)
+	if err == ledger.ErrPublic {
+		view, err = api.enter(ctx, block, ledger.Scope{})
+	}
 	if err != nil {
 		return nil, nil, err
 	}
