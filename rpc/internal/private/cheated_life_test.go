@@ -172,7 +172,7 @@ func (l *life) honestStep() {
 	case action < 90:
 		l.voteToVoid()
 	default:
-		l.exchange()
+		l.exchange(honestParties)
 	}
 }
 
@@ -234,12 +234,12 @@ func (l *life) answerChanges(approves bool) {
 	}
 }
 
-// exchange has the honest parties pass on what they have, as their transaction managers do.
-func (l *life) exchange() {
+// exchange has some parties pass on what they have, as their transaction managers do.
+func (c *consortium) exchange(parties []string) {
 	for range 2 {
-		for _, from := range honestParties {
-			for _, to := range honestParties {
-				l.deliver(from, to)
+		for _, from := range parties {
+			for _, to := range parties {
+				c.deliver(from, to)
 			}
 		}
 	}
@@ -454,16 +454,17 @@ func (l *life) observeContract(party string, contract common.Address, block *typ
 	return 0
 }
 
-// settle waits until the honest nodes have run all that they can.
-func (l *life) settle() {
+// settle waits until some parties have passed their payloads on, and have run all that they can.
+func (c *consortium) settle(parties []string) {
 	var before string
-	l.until("the nodes have come to rest", func() bool {
-		l.exchange()
-		l.commit(l.honest()...)
+	c.until("the nodes have come to rest", func() bool {
+		c.exchange(parties)
+		c.commit(c.all()...)
 		var now []any
-		for _, x := range l.honest() {
+		for _, party := range parties {
+			x := c.nodes[party]
 			now = append(now, x.Ledger.Registry.Latest(), x.Status().Held)
-			if !l.isComplete(x) || slices.ContainsFunc(x.Status().Held, func(h changes.Hold) bool { return h.Cause == statedb.CauseVote }) {
+			if !c.isComplete(x) || slices.ContainsFunc(x.Status().Held, func(h changes.Hold) bool { return h.Cause == statedb.CauseVote }) {
 				before = ""
 				return false
 			}
@@ -487,7 +488,7 @@ func (l *life) checkWayOut() {
 	}
 	l.setRecoveryWait(time.Minute)
 	l.answerChanges(false)
-	l.settle()
+	l.settle(honestParties)
 	for _, cheat := range l.cheating() {
 		for _, x := range l.honest() {
 			held := x.Status().Held

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -95,4 +98,72 @@ func TestReturnedPartyIsFreedDespiteACheatsVote(t *testing.T) {
 			c.untilFree(a, b)
 		})
 	}
+}
+
+// D withholds two payloads and claims version 4, so A casts a narrow vote while B is denied. D gives B the second payload only.
+func TestReturnedPartyWithALaterPayloadIsFreed(t *testing.T) {
+	t.Parallel()
+	for _, delivers := range []bool{false, true} {
+		t.Run(fmt.Sprint("B has the second payload: ", delivers), func(t *testing.T) {
+			t.Parallel()
+			c, a, b, d := finalBoxes(t)
+			var second common.Hash
+			c.withholding("D", honestParties, func() {
+				data, err := d.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), To: &c.contracts[1], Data: write(0, 7), Gas: 1e6}, "", abd)
+				if err != nil {
+					t.Fatal("setup: ", err)
+				}
+				c.holdByMarker(abd)
+				c.commit(c.all()...)
+				second = c.public(2, &wire.MarkerAddress, data).Hash()
+			})
+			c.commit(c.all()...)
+			c.edit("D", func(m *fakeManager) { m.version = wire.Version4 }, a, d)
+			c.edit("B", hasLeft, a, d)
+			c.void(a)
+			vote, _ := a.Offer(wire.PartiesHash(abd))
+			vote.Decision.Number = 100
+			d.PublishAlone(t.Context(), vote.Motion)
+			c.untilFree(a)
+			if delivers {
+				c.deliver("D", "B")
+				c.until("B has run the second block again", func() (has bool) {
+					c.commit(b)
+					b.Store.EachWaiting(wire.PartiesHash(abd), func(w statedb.Waiting) bool { has = has || !w.Lacks(); return true })
+					return has
+				})
+			}
+			c.edit("B", isAllowed, a, b, d)
+			c.edit("D", hasLeft, a, b)
+			c.commit(a, b)
+			c.void(b)
+			c.untilFree(a, b)
+			if atA, atB := c.receipt(a, second), c.receipt(b, second); atA.Status != atB.Status {
+				t.Errorf("the second transaction has status %d at A, and %d at B", atA.Status, atB.Status)
+			}
+		})
+	}
+}
+
+// D pauses two groups, and votes with A in one of them while B is denied. Then B returns, and D is expelled.
+func TestReturnedPartyNeedsOneVoteForAllGroups(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	bd := []string{"B", "D"}
+	c.private(d, 0, nil, box, "B")
+	c.commit(c.all()...)
+	c.holdByMarker(abd)
+	c.holdByMarker(bd)
+	c.commit(c.all()...)
+	c.edit("B", hasLeft, a, d)
+	c.void(a)
+	vote, _ := a.Offer(wire.PartiesHash(abd))
+	vote.Decision.Number = 100
+	d.PublishAlone(t.Context(), vote.Motion)
+	c.untilFree(a)
+	c.edit("B", isAllowed, a, b, d)
+	c.edit("D", hasLeft, a, b)
+	c.commit(a, b)
+	c.void(b)
+	c.untilFree(a, b)
 }

@@ -50,7 +50,8 @@ type network struct {
 	nonces map[common.Address]uint64
 
 	mining    sync.Mutex
-	published uint64 // nonce of the account that sends the records
+	published uint64    // nonce of the account that sends the records
+	delayed   *[][]byte // gets the records instead of the chain; see delaying
 
 	recoveryWait   atomic.Int64  // of all nodes, as a time.Duration
 	comparisonWait time.Duration // of the nodes that start later; they never stop waiting by default
@@ -113,6 +114,10 @@ func (n *network) upgrade(executors ...*Node) *network {
 func (n *network) publishRecord(_ context.Context, data []byte, _ common.Address) (common.Hash, error) {
 	n.mining.Lock()
 	defer n.mining.Unlock()
+	if n.delayed != nil {
+		*n.delayed = append(*n.delayed, data)
+		return common.Hash{}, nil
+	}
 	tx := types.MustSignNewTx(n.keys[4], types.LatestSigner(n.config), &types.DynamicFeeTx{
 		ChainID: n.config.ChainID, Nonce: n.published, To: &wire.MarkerAddress, Data: data, Gas: 500_000,
 		GasFeeCap: big.NewInt(1e11), GasTipCap: big.NewInt(2e9),
@@ -120,6 +125,23 @@ func (n *network) publishRecord(_ context.Context, data []byte, _ common.Address
 	n.published++
 	defer n.chain.Commit()
 	return tx.Hash(), n.chain.Client().SendTransaction(context.Background(), tx)
+}
+
+// delaying keeps the records that are sent during a function from the chain, until the returned one is called.
+func (n *network) delaying(do func()) (land func()) {
+	var records [][]byte
+	n.mining.Lock()
+	n.delayed = &records
+	n.mining.Unlock()
+	do()
+	n.mining.Lock()
+	defer n.mining.Unlock()
+	n.delayed = nil
+	return func() {
+		for _, record := range records {
+			n.publishRecord(n.Context(), record, common.Address{})
+		}
+	}
 }
 
 // deliverNow delivers a transaction that has its nonce, and returns the data of its marker.

@@ -450,35 +450,3 @@ func TestWideVoteReplacesAnEarlierOneThatTheGroupHasNotReached(t *testing.T) {
 	c.untilFree(a, b)
 	c.wantReceipt(delivered, "", a, b)
 }
-
-func TestVoteWithoutVotersCannotNarrowTheWideVote(t *testing.T) {
-	t.Parallel()
-	c, a, _, d := finalBoxes(t)
-	c.private(d, 0, nil, box, "A")
-	c.commit(c.all()...)
-	for range 4 {
-		c.holdByMarker(ad)
-	}
-	c.commit(c.all()...)
-	c.stops["D"]()
-	group := wire.PartiesHash(ad)
-	var steps []wire.Position
-	a.Store.EachWaiting(group, func(w statedb.Waiting) bool { steps = append(steps, w.At); return true })
-	for i, at := range steps {
-		m := a.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: c.commit(a), Number: uint64(i + 1), Span: wire.Span{First: at, Last: at}}, ad, ad)
-		m.SetFlag(wire.FlagExpelled, ad)
-		a.NameBlock(t.Context(), m)
-		c.signedBy(m, "D")
-	}
-	c.commit(a)
-	c.edit("D", hasLeft, a)
-	votes := 0
-	for ; a.CurrentHolds()[group].At != 0; votes++ {
-		at := a.CurrentHolds()[group].At
-		c.void(a)
-		c.until("the vote has had its effect", func() bool { return a.CurrentHolds()[group].At != at })
-	}
-	if votes != 1 {
-		t.Errorf("A needed %d votes for %d markers of the expelled party", votes, len(steps))
-	}
-}

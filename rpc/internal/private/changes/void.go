@@ -9,129 +9,15 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
-// maxVoided is the number of transactions that one vote covers, unless it is wide.
-const maxVoided = 10_000
-
-// A voidOffer is the vote that would end a group's hold.
-type voidOffer struct {
-	*wire.Motion
-	ID     common.Hash
-	first  statedb.Waiting
-	Count  int
-	IsWide bool
-}
-
-// offers returns the offers of all groups that have one.
-func (k *Keeper) offers() (map[common.Hash]*voidOffer, error) {
-	all := map[common.Hash]*voidOffer{}
-	for group := range k.CurrentHolds() {
-		if offer, err := k.Offer(group); err != nil {
-			return nil, err
-		} else if offer != nil {
-			all[group] = offer
-		}
-	}
-	return all, nil
-}
-
-// Offer returns the vote for a group, or nil if no vote can help it.
-func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
-	// A vote says that the node has looked at all blocks up to its own, so the head is read before the steps.
-	identity, g, head := k.manager.LastIdentity(), k.Registry.Standing(group), k.Block()
-	if !g.WasOpened() {
-		return nil, nil
-	}
-	narrow, wide := &voidOffer{}, &voidOffer{IsWide: true}
-	var run []wire.Position // of the first steps that lack something
-	var lastLacking, nextChange wire.Position
-	hasRunEnded, mayBeWide, passed := false, true, 0
-	err := k.Store.EachWaiting(group, func(w statedb.Waiting) bool {
-		// A narrow vote would void a change that lies within it, even one that does not wait in this group.
-		if hasRunEnded = hasRunEnded || !w.Lacks() || len(run) == maxVoided || len(run) > 0 && nextChange < w.At; !hasRunEnded {
-			if run = append(run, w.At); len(run) == 1 || w.At == nextChange {
-				nextChange = k.Registry.NextChange(g.Parties, w.At)
-			}
-			if len(run) == 1 {
-				narrow.first = w
-			}
-		}
-		switch isFinal := w.At.IsTransaction() && w.At.Block() > g.Cutoff; {
-		case w.Cause == statedb.CauseVote && lastLacking == 0 && w.At != narrow.first.At:
-			// The node withdraws that vote only when the group has got there. A wide vote replaces it, and must not wait for that.
-		case isFinal && w.Lacks():
-			if lastLacking == 0 {
-				wide.first = w
-			}
-			lastLacking, wide.Count, passed = w.At, wide.Count+passed+1, 0
-		case isFinal && lastLacking != 0:
-			passed++
-		case w.Lacks() && w.Cause != statedb.CauseState && lastLacking == 0: // what has been lost there comes first
-			mayBeWide = false
-		}
-		return true
-	})
-	if err != nil {
-		return nil, err
-	}
-	absent := identity.Departed(g.Parties)
-	_, ended := k.Registry.VotesFrom(group, wide.first.At)
-	offer, vote := wide, wire.Decision{Kind: wire.VoidVote, Block: max(head, wide.first.At.Block()), Span: wire.Span{First: wide.first.At, Last: lastLacking}}
-	wide.Motion = k.chain.NewMotion(vote, g.Parties, absent)
-	wide.SetFlag(wire.FlagExpelled, absent)
-	// All other members may have ended a vote while this node was denied. They are no longer asked, so it has to join that one.
-	others := wire.Without(g.Parties, append(slices.Clone(absent), identity.Keys...)...)
-	joined := slices.IndexFunc(ended, func(m *wire.Motion) bool {
-		isOffered := m.Decision.IsWide() || slices.Contains(run, m.Decision.Span.Last)
-		return isOffered && len(others) > 0 && wire.IsSubset(others, k.Registry.Approvers(m)) && !wire.Overlaps(m.Voters(), identity.Keys)
-	})
-	if lastLacking != 0 && joined >= 0 && ended[joined].Decision.IsWide() {
-		wide.Decision.Flags = ended[joined].Decision.Flags
-	} else if joined >= 0 || lastLacking == 0 || !mayBeWide || len(absent) == 0 || len(identity.Outdated(g.Parties, wire.Version5)) > 0 {
-		if len(run) == 0 {
-			return nil, nil
-		}
-		var votes []*wire.Motion
-		if joined >= 0 && ended[joined].Decision.Span.First == run[0] {
-			votes = ended[joined : joined+1]
-		} else {
-			votes = slices.Concat(k.Registry.VotesFrom(group, run[0]))
-		}
-		for _, other := range votes { // it joins a member's vote if that covers no more
-			isOfMember := len(wire.Without(k.Registry.Approvers(other), absent...)) > 0
-			if last := slices.Index(run, other.Decision.Span.Last); last >= 0 && !other.Decision.IsWide() && isOfMember {
-				run = run[:last+1]
-			}
-		}
-		vote.Block, vote.Span = max(head, run[len(run)-1].Block()), wire.Span{First: run[0], Last: run[len(run)-1]}
-		offer, narrow.Count, narrow.Motion = narrow, len(run), k.chain.NewMotion(vote, g.Parties, absent)
-	}
-	offer.Decision.SetAnchor(wire.Anchor{1}) // PublishAlone sets the true one
-	subject := offer.Decision.Subject()
-	offer.ID = crypto.Keccak256Hash(group[:], subject.First.Bytes(), subject.Last.Bytes())
-	return offer, nil
-}
-
 // hasApproved reports whether this node has cast a vote with its present key. A former one may be a thief's.
 func (k *Keeper) hasApproved(offer *voidOffer) bool {
 	own := k.manager.LastIdentity().Keys
 	return len(own) > 0 && slices.Contains(k.Registry.Approvers(offer.Motion), own[0])
-}
-
-// castWith returns the offers that one approval casts: this one, and the wide ones that leave out one of the same parties.
-func (o *voidOffer) castWith(all map[common.Hash]*voidOffer) []*voidOffer {
-	together := []*voidOffer{o}
-	for _, other := range all {
-		if other != o && o.IsWide && other.IsWide && other.first.Cause != statedb.CauseVote && wire.Overlaps(o.Flagged(wire.FlagExpelled), other.Flagged(wire.FlagExpelled)) {
-			together = append(together, other)
-		}
-	}
-	return together
 }
 
 // Void votes to go on without the payloads that a [Hold] waits for, or withdraws that vote. It returns the hash of the vote's

@@ -66,7 +66,6 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 		step.Cause = statedb.CauseGroup
 	case change.Handover != nil && !wire.Overlaps(change.Own, h.Before) && r.changing.HaveBefore(step.At, h.Proposal):
 		step.Cause = statedb.CauseGroup // this node may have had a contract before, and its changes must run in order
-
 	case needsSnapshot && change.Handover == nil:
 		step.Cause, step.Groups = statedb.CauseState, []common.Hash{wire.PartiesHash(h.After())}
 		// A witness needs its own result, in order to sign the snapshot.

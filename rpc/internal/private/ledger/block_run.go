@@ -165,6 +165,8 @@ func (r *blockRun) admit(step statedb.Waiting) (mayRun, isVoid bool, err error) 
 		step.Cause = statedb.CauseVote
 	case r.held[step.Groups[0]].At != 0:
 		step.Cause = statedb.CauseGroup
+	case r.ballots[step.Groups[0]].MayVoid(step.At):
+		step.Cause = statedb.CauseVote
 	default:
 		return true, false, nil
 	}

@@ -159,7 +159,7 @@ func (a *Agreement) Describe(h FirstWait) string {
 	cause := map[string]string{
 		statedb.CausePayload: "this node lacks the payload of %v, which %s sent",
 		statedb.CauseState:   "the parties have not handed over the contracts of the change in %v, which %s sent",
-		statedb.CauseVote:    "this node has voted to void %v, which %s sent, and withdraws that vote as the payload has arrived",
+		statedb.CauseVote:    "a vote of this node could void %v, which %s sent, and the node withdraws that vote as it has the payload",
 		statedb.CauseGroup:   "%v, which %s sent, waits for earlier transactions",
 		statedb.CauseNotice:  "%v, which %s sent, waits until this node's operator has answered the change that removed this node",
 	}[h.Cause]

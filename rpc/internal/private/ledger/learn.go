@@ -57,7 +57,7 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 		}
 		first, err := x.FirstUntaggedUse(d.Motion.Parties, content.Block)
 		return errors.Join(err, x.Store.SaveList(&statedb.MarkerList{Group: group, Block: content.Block, Markers: own.Markers}), x.undoFor(d, first))
-	case content.Kind == wire.VoidVote && d.IsOwn() && !x.Registry.WasVoidedBefore(group, content.Span.First, d.At.Block()):
+	case content.Kind == wire.VoidVote && d.IsOwn() && !x.Registry.IsRepeated(d):
 		if h, isHeld := x.holds[group]; !isHeld || h.At > content.Span.First {
 			return x.undoFor(d, content.Span.First.Block())
 		}

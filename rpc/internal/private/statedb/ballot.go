@@ -17,7 +17,7 @@ import (
 // The usual vote covers one run of missing payloads. A cheat could alternate missing and delivered ones, and add more while the
 // others vote. So a group with a party that is no member casts a wide vote, which is the rule of the way out. It voids all
 // transactions from the first missing payload to the last, and all that follow between the first vote and the end of the secret.
-// Every voter is held from that first payload on, so none of them has served any of these.
+// Every voter is held from that first payload on until its vote has ended, so none of them has served any of these; see MayVoid.
 
 // voting holds the votes of one group.
 type voting struct {
@@ -189,6 +189,12 @@ type Ballot struct {
 
 func (b Ballot) HasVoted(at wire.Position) bool { return b.Open.covers(at) || b.Promised.covers(at) }
 
+// MayVoid reports whether a vote of this node could still void a transaction that it does not name. An earlier vote can end, and
+// free the group, while a wide one is on its way to the chain.
+func (b Ballot) MayVoid(at wire.Position) bool {
+	return at.IsTransaction() && (b.Open.IsWide && b.Open.First <= at || b.Promised != Reach{} && b.Promised.First <= at)
+}
+
 func (b Ballot) IsVoid(at wire.Position) bool {
 	return slices.ContainsFunc(b.Voided, func(v voided) bool { return v.covers(at) })
 }
@@ -213,9 +219,13 @@ func (r *Registry) Ballot(group common.Hash, own []string) (b Ballot) {
 	return b
 }
 
-// WasVoidedBefore reports whether an earlier block has made a step void for this node. A repeated vote then changes nothing.
-func (r *Registry) WasVoidedBefore(group common.Hash, at wire.Position, block uint64) bool {
-	return slices.ContainsFunc(r.Ballot(group, nil).Voided, func(v voided) bool { return v.Has(at) && v.In < block })
+// IsRepeated reports whether a vote of this node changes nothing, as an earlier block has made its steps void.
+func (r *Registry) IsRepeated(d *wire.Decided) bool {
+	b, block := r.Ballot(wire.PartiesHash(d.Motion.Parties), d.Own), d.At.Block()
+	if d.Content().IsWide() && (b.Open.IsWide || slices.ContainsFunc(b.Voided, func(v voided) bool { return v.In == block })) {
+		return false
+	}
+	return slices.ContainsFunc(b.Voided, func(v voided) bool { return v.Has(d.Content().Span.First) && v.In < block })
 }
 
 // IsVoidedSince reports whether transactions from before a change were voided after their results had been handed over. The new

@@ -157,6 +157,9 @@ func (d *Decided) IsUnanimous() bool {
 type Subject struct {
 	Span
 	flags string // of a wide vote
+	// A wide vote without voters ends with its first signature, which may be a cheat's. So a node casts one that covers all steps up to
+	// its block, and joins no other.
+	coversAll bool
 }
 
 func (d *Decision) IsWide() bool {
@@ -165,7 +168,7 @@ func (d *Decision) IsWide() bool {
 
 func (d *Decision) Subject() Subject {
 	if d.IsWide() {
-		return Subject{Span{First: d.Span.First}, string(d.Flags)}
+		return Subject{Span{First: d.Span.First}, string(d.Flags), d.Span.Last == PositionOf(d.Block, LastStep)}
 	}
 	return Subject{Span: d.Span}
 }
