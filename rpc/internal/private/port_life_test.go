@@ -48,7 +48,7 @@ type portLife struct {
 
 func newPortLife(t *testing.T, seed uint64) *portLife {
 	l := &portLife{indexer: newIndexer(newNetwork(t, allParties...).upgrade(), seed), parties: allParties}
-	l.partiesOf = map[common.Address][]string{}
+	l.partiesOf, l.oneIn = map[common.Address][]string{}, 2
 	l.awaitTagsOnly(l.all()...)
 	l.publicBox = crypto.CreateAddress(l.account(1), 0)
 	l.public(1, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0))
@@ -147,7 +147,7 @@ func (l *portLife) renewKey() {
 	}
 	renewed := l.manager("N")
 	l.edit("C", func(old *fakeManager) {
-		l.managers["N"], renewed.name, renewed.version = renewed, old.name, old.version
+		l.managers["N"], renewed.name, renewed.version, renewed.arrivals = renewed, old.name, old.version, slices.Clone(old.arrivals)
 	}, l.all()...)
 	l.parties, l.everHad["N"] = []string{"A", "B", "N", "D"}, l.everHad["C"]
 	l.continueCAs("N")

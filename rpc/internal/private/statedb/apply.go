@@ -63,7 +63,8 @@ func (s *State) CanApply(p *wire.Proposal) (refusal, err error) {
 	}
 	g, err := s.Group(before)
 	if err == nil && p.MovesGroup() && g != GroupBefore(p) {
-		return errors.New("the contracts have got another chain id since the proposal"), nil
+		return errors.New("the contracts have got another chain id since the proposal: propose the change again, and if " +
+			"that fails too, with --new-chain-id"), nil
 	}
 	return nil, err
 }
