@@ -287,3 +287,84 @@ func TestCallToASignerWaitsForTheAnswerToTheNotice(t *testing.T) {
 	c.answer(d, change, true)
 	c.wantNoAlarm(d)
 }
+
+// A and B have removed D while it was denied, and go on with a transaction from /storeraw. Nobody cheats.
+func TestStoredCallHasOneReceiptWhileANoticeIsOpen(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	change, contract, data := c.removedWhileDenied(), c.contracts[1], write(0, 4)
+	tx := c.stored("A", &contract, data)
+	if err := a.DeliverStored(t.Context(), tx, &wire.Transaction{Data: data}, "", ab); err != nil {
+		t.Fatal(err)
+	}
+	c.publish(tx)
+	c.commit(c.all()...)
+	c.wantValue(contract, 0, 4, a, b)
+	port := c.portOf(d)
+	atA, first := c.statusAt(c.portOf(a), tx.Hash()), c.statusAt(port, tx.Hash())
+	c.answer(d, change, true)
+	c.untilFree(d)
+	c.wantNoAlarm(d)
+	c.wantOneStatus("A, D, D after its approval", atA, first, c.statusAt(port, tx.Hash()))
+}
+
+// D's node answers for a fixed block after a true notice, whose text it has. Its operator then approves the notice. Nobody cheats.
+func TestReadsKeepTheirAnswersWhenANoticeIsApproved(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, allParties...).upgrade()
+	for party, m := range n.managers {
+		m.name = party
+	}
+	c := newConsortium(n, 0)
+	c.createBoxes()
+	a, d := c.nodes["A"], c.nodes["D"]
+	_, reader := c.private(a, 0, nil, creationOf(vm.CHAINID, vm.PUSH0, vm.MSTORE, vm.PUSH1, 32, vm.PUSH0, vm.RETURN), abd...)
+	g := c.groupAt(a, abd)
+	raw, _ := c.signWith(g.ChainID, g.FirstNonce, &c.contracts[1], write(0, 1))
+	c.relay(a, raw, abd)
+	c.commit(c.all()...)
+	change := c.removedWhileDenied()
+	block := c.commit(c.all()...)
+	questions := map[string]string{
+		"eth_call":                fmt.Sprintf(`[{"to":"%v"},"0x%x"]`, reader, block),
+		"eth_getTransactionCount": fmt.Sprintf(`["%v","0x%x"]`, c.account(3), block),
+	}
+	ask := func(x *Node, method string) string {
+		return OpenPort(t, x, c.geth, "/private/A,B,D")(method, questions[method]).Get("result").Str
+	}
+	first := map[string]string{}
+	for method := range questions {
+		first[method] = ask(d, method)
+	}
+	c.answer(d, change, true)
+	c.untilFree(d)
+	c.wantNoAlarm(d)
+	for method := range questions {
+		atA, now := ask(a, method), ask(d, method)
+		if atA == "" {
+			t.Fatal("the scene is wrong:", method)
+		} else if first[method] != "" && now != "" && now != first[method] {
+			t.Errorf("%s at block %d has returned %s at D, and now returns %s; at A %s", method, block, first[method], now, atA)
+		}
+	}
+}
+
+// A second answer can change results, which the guard must report.
+func TestCorrectedAnswerToANoticeStopsTheGroupsThatItChanges(t *testing.T) {
+	t.Parallel()
+	c, _, _, d := finalBoxes(t)
+	_, own := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	change := c.removedWhileDenied()
+	c.answer(d, change, false)
+	tx, _ := c.private(d, 0, nil, summing(c.contracts[1], own, 7), "A")
+	c.commit(c.all()...)
+	c.wantReceipt(tx, "", d)
+	if _, err := d.AnswerNotice(t.Context(), change, true); err != nil {
+		t.Fatal(err)
+	}
+	c.until("the guard has stopped the group", func() bool { c.commit(d); return len(d.Status().Incidents) > 0 })
+	if _, err := d.servedReceipt(tx); ledger.ReasonOf(err) != ledger.ReasonStopped {
+		t.Error("the node has not refused the changed receipt:", err)
+	}
+}

@@ -448,3 +448,47 @@ func (c *consortium) continueCAs(key string) {
 	c.startWith(key, c.stores["C"])
 	c.commit(c.all()...)
 }
+
+// The others remove C's key, which gets no notice, and go on with a transaction from /storeraw. C's node returns with the new key N.
+func TestStoredCallOfAnAbsenceHasOneReceiptAfterANewKey(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
+	a, b, data := c.nodes["A"], c.nodes["B"], write(0, 4)
+	c.takeAway("N")
+	_, contract := c.private(a, 0, nil, box, abc...)
+	c.commit(c.all()...)
+	c.takeAway("C")
+	c.edit("C", hasLeft, a, b)
+	c.change(c.nodes, "A", removing("C", contract))
+	tx := c.stored("A", &contract, data)
+	if err := a.DeliverStored(t.Context(), tx, &wire.Transaction{Data: data}, "", ab); err != nil {
+		t.Fatal(err)
+	}
+	c.publish(tx)
+	c.commit(c.all()...)
+	c.continueCAs("N")
+	away := c.statusAt(c.portOf(c.nodes["N"]), tx.Hash())
+	c.change(c.nodes, "A", adding("N", contract))
+	c.commit(c.all()...)
+	c.wantValue(contract, 0, 4, a, c.nodes["N"])
+	c.wantOneStatus("A, N before and after its return", c.statusAt(c.portOf(a), tx.Hash()), away, c.statusAt(c.portOf(c.nodes["N"]), tx.Hash()))
+}
+
+// As TestLaterContractAtTheRecipient, but D puts a proposal at the address.
+func TestLaterProposalAtTheRecipient(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	block := c.commit(c.all()...)
+	later := crypto.CreateAddress(c.account(0), c.nonces[c.account(0)])
+	code := hexutil.Bytes(program.New().Push(42).Op(vm.PUSH0, vm.MSTORE).Return(0, 32).Bytes())
+	call := fmt.Sprintf(`[{"to":"%v"},"0x%x",{"%v":{"code":"%v"}}]`, later, block, later, code)
+	port := OpenPort(t, a, c.geth, c.groupAt(a, ab).Path())
+	first := port("eth_call", call).Get("result").Str
+	if proposal, _ := c.propose(d, adding("C", c.contracts[1])); proposal != later || first == "" {
+		t.Fatal("the scene is wrong:", first)
+	}
+	c.commit(c.all()...)
+	if now := port("eth_call", call).Get("result").Str; now != "" && now != first {
+		t.Errorf("the call at block %d has returned %s, and now returns %s", block, first, now)
+	}
+}

@@ -88,7 +88,11 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wir
 		return receipt, view, err
 	}
 	// A payload that is missing may have created a contract there, or brought one back.
-	_, doubt := api.gate.Enter(ctx, block, addresses(to), 0)
+	scope = addresses(to)
+	if parties, isPrivate := api.Contract(to); isPrivate {
+		scope.Change = ledger.MovingContract(to, parties)
+	}
+	_, doubt := api.gate.Enter(ctx, block, scope, 0)
 	if doubt == ledger.ErrPublic {
 		return nil, nil, nil
 	}

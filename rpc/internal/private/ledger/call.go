@@ -25,7 +25,7 @@ func (r *Reader) Call(ctx context.Context, t *wire.Transaction, block uint64) (*
 // TraceCall is Call with a tracer, which may be nil.
 func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint64, tracer *tracing.Hooks) (*wire.Result, error) {
 	// Whether a proposal or a vote has an effect depends on the party that sends it, which Prepare checks.
-	if t.Message || r.ProposalAt(t.To) != nil || t.To == nil && wire.DecodeProposal(t.Data, nil) != nil {
+	if t.Message || t.To == nil && wire.DecodeProposal(t.Data, nil) != nil {
 		return &wire.Result{GasUsed: params.TxGas}, nil
 	}
 	state, done, err := r.At(block)
@@ -37,7 +37,9 @@ func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint6
 	call.Version, call.Parties = wire.Version3, wire.Union(t.Parties) // a call changes nothing, so it may read groups that are not final
 	if call.To != nil {
 		contract, err := state.Account(*call.To)
-		if err == nil && contract != nil {
+		if contract != nil && contract.IsProposal() {
+			return &wire.Result{GasUsed: params.TxGas}, nil
+		} else if err == nil && contract != nil {
 			call.Parties, err = state.Parties(contract.Parties)
 		}
 		if err != nil {
@@ -73,7 +75,11 @@ func (r *Reader) judgeReads(g *evm.Overlay, block uint64) error {
 			return doubt
 		}
 	}
-	return r.agreement.Judge(block, Scope{Addresses: used, ReadsState: true})
+	scope := Scope{Addresses: used, ReadsState: true}
+	if g.View.Tx.GroupChain && len(g.View.Tx.Parties) > 0 {
+		scope.Change = MovingChainID(g.View.Tx.Parties...)
+	}
+	return r.agreement.Judge(block, scope)
 }
 
 // judgeWider refuses if a group that has at least some parties is held or stopped. It may then have contracts that this node lacks.

@@ -51,17 +51,17 @@ var ErrPublic = errors.New("the request concerns no private contract")
 // A Scope is what a request reads. The zero value reads only the node's lists, which may change.
 type Scope struct {
 	Addresses    []common.Address
-	Earlier      uint64       // number of blocks before, in which the results of those addresses are read too
-	ReadsState   bool         // of those addresses, which the node must have had at the block
-	BeforeImport bool         // the past of those addresses, or of all, on a chain whose private history the node lacks
-	Publishes    bool         // data for those addresses, so that any doubt is a reason to refuse
-	Parties      []string     // all results of this group up to the block
-	OnlyNonces   bool         // of that group, which a stopped contract leaves right
-	WholeChain   bool         // also the results of the groups that have had its chain id before
-	Change       ChangeFilter // the effect of these changes of parties
-	Transaction  *common.Hash // the result of this transaction of the block
-	WholeBlock   bool         // the results of all transactions of the block
-	AllGroups    bool         // all results up to the block
+	Earlier      uint64        // number of blocks before, in which the results of those addresses are read too
+	ReadsState   bool          // of those addresses, which the node must have had at the block
+	BeforeImport bool          // the past of those addresses, or of all, on a chain whose private history the node lacks
+	Publishes    bool          // data for those addresses, so that any doubt is a reason to refuse
+	Parties      []string      // all results of this group up to the block
+	OnlyNonces   bool          // of that group, which a stopped contract leaves right
+	WholeChain   bool          // also the results of the groups that have had its chain id before
+	Change       *ChangeFilter // the effect of these changes of parties
+	Transaction  *common.Hash  // the result of this transaction of the block
+	WholeBlock   bool          // the results of all transactions of the block
+	AllGroups    bool          // all results up to the block
 }
 
 // A View reads the private results up to a block.

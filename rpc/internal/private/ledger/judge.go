@@ -16,6 +16,9 @@ import (
 
 // Judge applies the gate's rules; see [Guarded].
 func (a *Agreement) Judge(block uint64, scope Scope) error {
+	if err := a.judgeNotices(block, scope.Change); err != nil {
+		return err
+	}
 	a.rLockAll()
 	defer a.rUnlockAll()
 	err := a.judgeProgress(block)
@@ -25,7 +28,7 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 		err = a.judgeGroup(scope.Parties, block)
 	}
 	if err == nil && scope.Change != nil {
-		err = a.judgeChanges(block, scope.Change)
+		err = a.judgeChanges(block, scope.Change.selects)
 	}
 	if err == nil && scope.WholeChain {
 		err = a.judgeFormerHolders(scope.Parties, block)

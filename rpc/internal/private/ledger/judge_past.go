@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -15,24 +16,30 @@ import (
 // run in order, but a chain id can come back with other contracts while the change that took it away still waits.
 // The caller of all methods here holds the locks.
 
-// A ChangeFilter selects the waiting changes of parties that may alter the answer to a request.
-type ChangeFilter func(statedb.Waiting) bool
-
-// MovingChainID selects the changes that may give some parties another chain id, or any parties if none are given.
-func MovingChainID(parties ...string) ChangeFilter {
-	return func(change statedb.Waiting) bool {
-		return (change.Origin != common.Hash{} || change.LacksText()) && (parties == nil || change.Concerns(parties))
-	}
+// A ChangeFilter selects the changes of parties that may alter the answer to a request. They wait, or are open notices.
+type ChangeFilter struct {
+	parties  []string
+	contract *common.Address
 }
 
+// MovingChainID selects the changes that may give some parties another chain id, or any parties if none are given.
+func MovingChainID(parties ...string) *ChangeFilter { return &ChangeFilter{parties, nil} }
+
 // MovingContract selects the changes that give a contract to some parties, or take it away.
-func MovingContract(contract common.Address, parties []string) ChangeFilter {
-	return func(change statedb.Waiting) bool { return change.Names(contract) && change.Concerns(parties) }
+func MovingContract(contract common.Address, parties []string) *ChangeFilter {
+	return &ChangeFilter{parties, &contract}
+}
+
+func (f *ChangeFilter) selects(change statedb.Waiting) bool {
+	if f.contract != nil {
+		return change.Names(*f.contract) && change.Concerns(f.parties)
+	}
+	return (change.Origin != common.Hash{} || change.LacksText()) && (f.parties == nil || change.Concerns(f.parties))
 }
 
 // judgeChanges refuses while one of some changes waits. It hides the blocks from its own on, and those in which its former group is
 // held.
-func (a *Agreement) judgeChanges(block uint64, selects ChangeFilter) error {
+func (a *Agreement) judgeChanges(block uint64, selects func(statedb.Waiting) bool) error {
 	for _, change := range a.changing {
 		if !selects(change.Waiting) {
 			continue
@@ -89,7 +96,7 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 		return nil
 	}
 	if existed, err := statedb.NewState(a.Store.Db, block).Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
-		return cmp.Or(err, a.judgeAbsence(contract, block))
+		return cmp.Or(err, a.judgeAbsence(contract, block, false))
 	}
 	first, err := statedb.FirstBlockOf(a.Store.Db, contract)
 	for address, p := range a.Extensions {
@@ -107,18 +114,18 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 	return err
 }
 
-// judgeAbsence refuses to show a contract as this node had it last, if it has been handed over since. A node whose key had left the
-// network does not know when it was removed, so the time from the last write on counts.
-func (a *Agreement) judgeAbsence(contract common.Address, block uint64) error {
+// judgeAbsence refuses to show a contract as this node had it last, if it has been handed over since or mayStillBeAway. A node whose
+// key had left the network does not know when it was removed, so the time from the last write on counts. It needs no lock.
+func (a *Agreement) judgeAbsence(contract common.Address, block uint64, mayStillBeAway bool) error {
 	returned, err := statedb.HandoverAfter(a.Store.Db, contract, block)
-	if returned == 0 {
+	if err != nil || returned == 0 && !mayStillBeAway {
 		return err
 	}
-	_, last, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), returned-1)
+	_, last, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), cmp.Or(returned, math.MaxUint64)-1)
 	if last >= block || err != nil {
 		return err
 	}
-	return refusal(ReasonNoHistory, "this node may have been no party of the private contract %v at block %d, and has returned since", contract, block)
+	return refusal(ReasonNoHistory, "this node may have been no party of the private contract %v at block %d", contract, block)
 }
 
 // judgeImports refuses if this node has imported one of some contracts, or any if none is named.

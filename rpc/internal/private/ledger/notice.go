@@ -87,3 +87,25 @@ func (r *blockRun) checkNotices(open []statedb.Notice, t *wire.Transaction, visi
 	}
 	return nil
 }
+
+// judgeNotices refuses an answer that would be another if the operator approved a notice. It asks the transaction manager, so the
+// caller holds no lock.
+func (a *Agreement) judgeNotices(block uint64, changes *ChangeFilter) error {
+	if changes == nil {
+		return nil
+	}
+	for _, n := range a.Registry.NoticesFor(a.manager.LastIdentity()) {
+		if !n.IsOpenFor(changes.parties) || n.At.Block() > block {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), a.RecoveryWait())
+		p, err := a.ProposalOfNotice(ctx, a.manager, n)
+		if cancel(); err != nil {
+			return refusal(ReasonFailed, "this node cannot read the notice in %v: %v", n.Transaction, err)
+		} else if p != nil && changes.selects(statedb.Waiting{Before: p.Before, Contracts: p.Contracts, Origin: p.Group}) {
+			return refusal(ReasonHeld, "the answer depends on the change %v, which says that the other parties have removed this node: "+
+				"approve or decline it with `quorumkit votes`", n.Address())
+		}
+	}
+	return nil
+}

@@ -74,9 +74,15 @@ func (r *Reader) Receipt(tx common.Hash, block uint64) (*wire.Receipt, error) {
 	return found.receipts[tx], err
 }
 
-// FinalGroupOf returns the group of a contract in a block, or zero unless only tagged transactions could change it there.
+// FinalGroupOf returns the group of a contract in a block, or zero unless only tagged transactions could change it there. It refuses
+// if the others may have removed a former key of this node from the contract by then, as that gets no notice.
 func (r *Reader) FinalGroupOf(a common.Address, block uint64) (common.Hash, error) {
-	return readState(r, block-1, func(state *statedb.State) (common.Hash, error) { return r.Registry.ProtectedGroupOf(state, a) })
+	group, err := readState(r, block-1, func(state *statedb.State) (common.Hash, error) { return r.Registry.ProtectedGroupOf(state, a) })
+	parties, _ := r.Contract(a)
+	if err != nil || !wire.Overlaps(r.Registry.Standing(group).Parties, r.manager.LastIdentity().Former) {
+		return group, err
+	}
+	return group, r.agreement.judgeAbsence(a, block, wire.Overlaps(parties, r.manager.LastIdentity().Former))
 }
 
 // Results returns the receipts and logs of a block that has run.
