@@ -27,12 +27,14 @@ type Hold struct {
 	CanVoid     bool           `json:"canVoid"`
 	Approved    []string       `json:"approved"`
 	Missing     []string       `json:"missing"`
+	NotAsked    []string       `json:"notAsked,omitempty"` // the new keys of parties that the group has only with a former one
 	HasApproved bool           `json:"hasApproved"`
 }
 
 // DescribeHolds returns the holds for the status, the oldest first.
 func (k *Keeper) DescribeHolds() []Hold {
-	all, own := []Hold{}, k.manager.LastIdentity().Keys
+	identity := k.manager.LastIdentity()
+	all, own := []Hold{}, identity.Keys
 	describe := func(h ledger.FirstWait) Hold {
 		return Hold{
 			Parties: h.Parties, Block: h.At.Block(), Transaction: h.Transaction, Account: h.Account, Since: h.Since.Unix(),
@@ -52,6 +54,11 @@ func (k *Keeper) DescribeHolds() []Hold {
 			described.ID, described.Count, described.CanVoid = offer.ID, offer.Count, offer.first.Cause != statedb.CauseVote
 			described.Approved, described.Missing = wire.OrEmpty(approvers), wire.Without(offer.Voters(), approvers...)
 			described.HasApproved, described.OtherGroups = k.hasApproved(offer), len(offer.castWith(offers))-1
+			for _, party := range wire.Without(offer.absent, own...) {
+				if identity.IsReplaced(party) {
+					described.NotAsked = append(described.NotAsked, identity.PresentKey(party))
+				}
+			}
 			// A vote binds only those that cast it, so this node is asked even if the group has only a former key of it.
 			if len(own) > 0 && !described.HasApproved && !wire.Overlaps(described.Missing, own) {
 				described.Missing = wire.Union(described.Missing, own[:1])

@@ -90,7 +90,9 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 		promised := statedb.Promise{Number: cast.Number + 1, Span: vote.Span, IsWide: offer.IsWide}
 		if hasServed, err := k.Journal.HasServed(group, vote.Span.First); err != nil {
 			return votes, err
-		} else if hasServed { // also for a withdrawal, as the vote may end first
+		} else if !approves { // the vote may end first; but the node withdraws by itself, which acknowledges nothing
+			promised.Served = cast.Served
+		} else if hasServed {
 			promised.Served = vote.Span.First
 		}
 		if before := cast.Promised; before != (statedb.Reach{}) {

@@ -57,14 +57,24 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 		}
 		first, err := x.FirstUntaggedUse(d.Motion.Parties, content.Block)
 		return errors.Join(err, x.Store.SaveList(&statedb.MarkerList{Group: group, Block: content.Block, Markers: own.Markers}), x.undoFor(d, first))
-	case content.Kind == wire.VoidVote && d.IsOwn() && !x.Registry.IsRepeated(d):
-		if h, isHeld := x.holds[group]; !isHeld || h.At > content.Span.First {
-			return x.undoFor(d, content.Span.First.Block())
-		}
+	case content.Kind == wire.VoidVote && d.IsOwn() && !x.Registry.IsRepeated(d) && !x.waitsForVote(d):
+		return x.undoFor(d, content.Span.First.Block())
 	case content.Kind == wire.Acceptance, content.Kind == wire.Objection:
 		return x.undoForAnswer(d)
 	}
 	return nil
+}
+
+// waitsForVote reports whether all steps wait that a vote may void. A change that brings contracts can run while their group is held.
+func (x *Executor) waitsForVote(d *wire.Decided) bool {
+	span, parties := d.Content().Span, d.Motion.Parties
+	for at := x.Registry.NextChange(parties, span.First-1); at <= span.Last && !d.Content().IsWide(); at = x.Registry.NextChange(parties, at) {
+		if _, isWaiting := x.waitingAt(at); !isWaiting {
+			return false
+		}
+	}
+	h, isHeld := x.holds[wire.PartiesHash(parties)]
+	return isHeld && h.At <= span.First
 }
 
 // undoFor undoes a block and all after it because of a decision. It does nothing for 0.

@@ -219,13 +219,12 @@ func (r *Registry) Ballot(group common.Hash, own []string) (b Ballot) {
 	return b
 }
 
-// IsRepeated reports whether a vote of this node changes nothing, as an earlier block has made its steps void.
+// IsRepeated reports whether a narrow vote of this node changes nothing, as an earlier block has made all its steps void.
 func (r *Registry) IsRepeated(d *wire.Decided) bool {
-	b, block := r.Ballot(wire.PartiesHash(d.Motion.Parties), d.Own), d.At.Block()
-	if d.Content().IsWide() && (b.Open.IsWide || slices.ContainsFunc(b.Voided, func(v voided) bool { return v.In == block })) {
-		return false
-	}
-	return slices.ContainsFunc(b.Voided, func(v voided) bool { return v.Has(d.Content().Span.First) && v.In < block })
+	vote := d.Content()
+	return !vote.IsWide() && slices.ContainsFunc(r.Ballot(wire.PartiesHash(d.Motion.Parties), nil).Voided, func(v voided) bool {
+		return !v.IsWide && v.Has(vote.Span.First) && v.Has(vote.Span.Last) && v.In < d.At.Block()
+	})
 }
 
 // IsVoidedSince reports whether transactions from before a change were voided after their results had been handed over. The new

@@ -1,0 +1,174 @@
+package private
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// castByD has D cast a vote that another party was offered.
+func (c *consortium) castByD(vote wire.Motion, number uint64) {
+	c.Helper()
+	vote.Decision.Number = number
+	if err := c.nodes["A"].NameBlock(c.Context(), &vote); err != nil {
+		c.Fatal("setup: ", err)
+	}
+	c.signedBy(&vote, "D")
+}
+
+// wantStoredStatus checks a receipt without the gate, and that the guard has not fired.
+func (c *consortium) wantStoredStatus(x *Node, tx common.Hash, served uint64) {
+	c.Helper()
+	c.untilFree(x)
+	c.commit(x)
+	c.commit(x)
+	public, _ := c.chain.Client().TransactionReceipt(c.Context(), tx)
+	if r, err := x.Receipt(tx, public.BlockNumber.Uint64()); err != nil || r == nil {
+		c.Errorf("no receipt: %v", err)
+	} else if r.Status != served {
+		_, refusal := x.servedReceipt(tx)
+		c.Errorf("the node has served status %d, and now has %d (%q); refusal: %v", served, r.Status, r.Reason, refusal)
+	}
+	c.wantNoAlarm(x)
+}
+
+// A's first vote is slow, and a second payload goes missing, so A votes again. D ends both votes, and delivers the payloads afterwards.
+func TestLongerVoteStillVoidsAfterARebuild(t *testing.T) {
+	t.Parallel()
+	for _, keepsJournal := range []bool{true, false} {
+		t.Run(fmt.Sprint("keeps the journal: ", keepsJournal), func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			group := wire.PartiesHash(ad)
+			c.edit("D", func(m *fakeManager) { m.isCutOff = true }) // no digests
+			_, contract := c.private(a, 0, nil, box, "D")
+			c.commit(c.all()...)
+			withhold := func() common.Hash {
+				call := &wire.Transaction{Version: wire.Version4, From: c.account(1), Gas: 1e6, Parties: ad, To: &contract, Data: write(0, 80+a.Block())}
+				text, _ := call.Encode()
+				hash, _ := d.Manager.Send(t.Context(), text, "D", nil, true)
+				secret := a.Ledger.Registry.Standing(group).Key
+				defer c.commit(c.all()...)
+				return c.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, call.From, c.nonces[call.From]))).Hash()
+			}
+			withhold()
+			short, _ := a.Offer(group)
+			landShort := c.voteInPool(a)
+			second := withhold()
+			long, _ := a.Offer(group)
+			landLong := c.voteInPool(a)
+			c.takeAway("D") // its honest software would withdraw the votes
+			c.castByD(*short.Motion, 100)
+			landShort()
+			c.commit(a)
+			landLong()
+			c.castByD(*long.Motion, 101)
+			c.untilFree(a)
+			c.wantReceipt(second, ledger.ReasonVoided, a)
+
+			withhold() // any later vote replaces the promise in the journal
+			c.commit(c.all()...)
+			later, _ := a.Offer(group)
+			c.void(a)
+			c.castByD(*later.Motion, 102)
+			c.untilFree(a)
+			c.deliver("D", "A")
+			c.wantStoredStatus(a, second, 0)
+			if t.Failed() {
+				t.Fatal("setup")
+			}
+			if keepsJournal {
+				c.rebuild("A")
+			} else {
+				c.stops["A"]()
+				c.startWith("A", t.TempDir())
+			}
+			c.wantStoredStatus(c.nodes["A"], second, 0)
+		})
+	}
+}
+
+// A has the new key N, and nobody is denied. D withholds a payload. B is told to let N vote first, and D then gives it to N.
+func TestPartyWithANewKeyVotesFirst(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "A", "B", "D", "N").upgrade()
+	n.managers["A"].name, n.managers["N"].name = "node1", "node1"
+	a, b, d := n.node("A", t.TempDir()), n.running("B"), n.running("D")
+	stop := n.start(a)
+	n.commit(a, b, d)
+	_, contract := n.private(a, 0, nil, box, "B", "D")
+	n.commit(a, b, d)
+	group := wire.PartiesHash(abd)
+	call := &wire.Transaction{Version: wire.Version4, From: n.account(1), Gas: 1e6, Parties: abd, To: &contract, Data: write(0, 80)}
+	text, _ := call.Encode()
+	hash, _ := d.Manager.Send(t.Context(), text, "D", nil, true)
+	secret := d.Ledger.Registry.Standing(group).Key
+	n.edit("D", func(m *fakeManager) { m.isCutOff = true })
+	marker := n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, call.From, 0))).Hash()
+	n.commit(a, b)
+	stop()
+	x := n.rotate("A", "N", b, d)
+	n.until("the key is retired", func() bool { n.commit(x, b); return x.Ledger.Registry.AreRetired([]string{"A"}) })
+
+	if held := b.Status().Held[0]; !slices.Equal(held.NotAsked, []string{"N"}) {
+		t.Errorf("%+v", held)
+	}
+	n.void(x)
+	offer, _ := b.Offer(group)
+	n.void(b)
+	offer.Decision.Number = 100
+	d.PublishAlone(t.Context(), offer.Motion)
+	n.commit(x, b)
+	n.deliver("D", "N")
+	n.untilFree(x, b)
+	n.wantReceipt(marker, ledger.ReasonVoided, x, b)
+}
+
+// A is restored while its vote is on its way, and serves the payload that D then delivers. D casts the same vote while A's node
+// withdraws its own. The guard has to stop the group.
+func TestWithdrawalDoesNotSilenceTheGuard(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	group := wire.PartiesHash(ad)
+	c.edit("D", func(m *fakeManager) { m.isCutOff = true }) // no digests
+	_, contract := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	c.backUp("A")
+	a = c.nodes["A"]
+	marker := c.withheldWrite(contract)
+	c.commit(c.all()...)
+	offer, _ := a.Offer(group)
+	var vote []byte
+	c.delaying(func() {
+		a.Void(t.Context(), offer.ID, true)
+		vote = (*c.delayed)[0]
+	})
+	a = c.restore("A")
+	c.commit(a)
+	c.deliver("D", "A")
+	c.untilFree(a)
+	c.wantReceipt(marker, "", a)
+	c.takeAway("D")
+
+	withdraw := c.delaying(func() {
+		c.public(2, &wire.MarkerAddress, vote)
+		c.commit(a)
+		c.until("A sends its withdrawal", func() bool {
+			c.mining.Lock()
+			defer c.mining.Unlock()
+			return len(*c.delayed) > 0
+		})
+	})
+	c.castByD(*offer.Motion, 100)
+	withdraw()
+	c.untilFree(a)
+	c.commit(a)
+	if r, err := a.servedReceipt(marker); err == nil && r.Status != 1 {
+		t.Errorf("A has served status 1, and now serves %d; incidents: %v", r.Status, a.Status().Incidents)
+	}
+}
