@@ -71,6 +71,8 @@ func (n *network) change(nodes map[string]*Node, proposer string, request wire.C
 	address, plan := n.propose(nodes[proposer], request)
 	n.commit(all...)
 	for _, voter := range wire.Without(plan.Voters, proposer) {
+		// After a restore, a node may first have to withdraw a vote that it could have cast on the lost chain.
+		n.until("the proposal has run on "+voter, func() bool { return nodes[voter].ProposalAt(&address) != nil })
 		n.vote(nodes[voter], 0, address, statedb.ExtensionVote(true))
 	}
 	n.commit(all...)

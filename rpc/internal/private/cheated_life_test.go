@@ -525,7 +525,7 @@ func (l *life) checkWrite(party string, contract common.Address, parties []strin
 		l.change(l.nodes, party, wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: wire.Without(parties, remaining...)})
 	}
 	tx := l.set(l.nodes[party], 0, contract, 2, 42, remaining...)
-	l.commit(l.honest()...)
+	l.untilFree(l.honest()...)
 	for _, other := range remaining {
 		l.wantReceipt(tx, "", l.nodes[party], l.nodes[other])
 	}
