@@ -492,3 +492,41 @@ func TestLaterProposalAtTheRecipient(t *testing.T) {
 		t.Errorf("the call at block %d has returned %s, and now returns %s", block, first, now)
 	}
 }
+
+// N's former key C has a contract with A and B. Any account sends 64 bytes to it. N also has a group with D alone.
+func TestStrangerCannotHoldTheBlockReceiptsOfAGroup(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "D", "N").upgrade(), 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.takeAway("N")
+	_, contract := c.private(a, 0, nil, box, abc...)
+	c.commit(c.all()...)
+	c.takeAway("C")
+	c.edit("C", hasLeft, a, b)
+	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("C", contract))
+	c.continueCAs("N")
+	n := c.nodes["N"]
+	c.private(n, 0, nil, box, "D")
+	c.until("the key is retired", func() bool { c.commit(n); return n.Ledger.Registry.AreRetired([]string{"C"}) })
+	before := c.commit(c.all()...)
+	c.public(3, &contract, write(0, 4))
+	block := c.commit(c.all()...)
+	path := c.groupAt(n, []string{"D", "N"}).Path()
+	ask := func(x *Node, block uint64) string {
+		return OpenPort(t, x, c.geth, path)("eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, block)).Get("error").Raw
+	}
+	if wrong := ask(n, before) + ask(c.nodes["D"], block); wrong != "" {
+		t.Fatal("the scene is wrong:", wrong)
+	}
+	if refusal := ask(n, block); refusal != "" {
+		t.Error("the URL of D and N refuses a block:", refusal)
+	}
+	if answer := c.portOf(n)("eth_getBlockReceipts", fmt.Sprintf(`["0x%x"]`, block)); answer.Get("error").Exists() {
+		t.Error("the plain URL refuses a block from after the key's retirement:", answer.Raw)
+	}
+	c.change(map[string]*Node{"A": a, "B": b, "N": n}, "A", adding("N", contract))
+	c.commit(c.all()...)
+	if refusal := ask(n, block); refusal != "" {
+		t.Error("and still after N has returned to the other contract:", refusal)
+	}
+}

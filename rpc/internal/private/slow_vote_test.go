@@ -2,6 +2,9 @@ package private
 
 import (
 	"fmt"
+	"maps"
+	"math"
+	"os"
 	"slices"
 	"testing"
 
@@ -49,12 +52,8 @@ func TestLongerVoteStillVoidsAfterARebuild(t *testing.T) {
 			_, contract := c.private(a, 0, nil, box, "D")
 			c.commit(c.all()...)
 			withhold := func() common.Hash {
-				call := &wire.Transaction{Version: wire.Version4, From: c.account(1), Gas: 1e6, Parties: ad, To: &contract, Data: write(0, 80+a.Block())}
-				text, _ := call.Encode()
-				hash, _ := d.Manager.Send(t.Context(), text, "D", nil, true)
-				secret := a.Ledger.Registry.Standing(group).Key
 				defer c.commit(c.all()...)
-				return c.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, call.From, c.nonces[call.From]))).Hash()
+				return c.keptWrite(d, "D", ad, contract)
 			}
 			withhold()
 			short, _ := a.Offer(group)
@@ -104,12 +103,8 @@ func TestPartyWithANewKeyVotesFirst(t *testing.T) {
 	_, contract := n.private(a, 0, nil, box, "B", "D")
 	n.commit(a, b, d)
 	group := wire.PartiesHash(abd)
-	call := &wire.Transaction{Version: wire.Version4, From: n.account(1), Gas: 1e6, Parties: abd, To: &contract, Data: write(0, 80)}
-	text, _ := call.Encode()
-	hash, _ := d.Manager.Send(t.Context(), text, "D", nil, true)
-	secret := d.Ledger.Registry.Standing(group).Key
 	n.edit("D", func(m *fakeManager) { m.isCutOff = true })
-	marker := n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, call.From, 0))).Hash()
+	marker := n.keptWrite(d, "D", abd, contract)
 	n.commit(a, b)
 	stop()
 	x := n.rotate("A", "N", b, d)
@@ -170,5 +165,148 @@ func TestWithdrawalDoesNotSilenceTheGuard(t *testing.T) {
 	c.commit(a)
 	if r, err := a.servedReceipt(marker); err == nil && r.Status != 1 {
 		t.Errorf("A has served status 1, and now serves %d; incidents: %v", r.Status, a.Status().Incidents)
+	}
+}
+
+// keptWrite has a party publish the marker of a correct write, and keep its payload.
+func (n *network) keptWrite(x *Node, party string, parties []string, contract common.Address) common.Hash {
+	call := &wire.Transaction{Version: wire.Version4, From: n.account(1), Gas: 1e6, Parties: parties, To: &contract, Data: write(0, 80+n.nonces[n.account(1)])}
+	text, _ := call.Encode()
+	hash, _ := x.Manager.Send(n.Context(), text, party, nil, true)
+	secret := x.Ledger.Registry.Standing(wire.PartiesHash(parties)).Key
+	return n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, call.From, n.nonces[call.From]))).Hash()
+}
+
+// A votes, gets the first payload and withdraws. The network is then restored, and loses both records. A's state is newer than the chain.
+func TestWithdrawnVoteStaysWithdrawnAfterARestore(t *testing.T) {
+	t.Parallel()
+	for _, isStillHeld := range []bool{false, true} {
+		t.Run(fmt.Sprint("a second payload is missing: ", isStillHeld), func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			group := wire.PartiesHash(ad)
+			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
+			_, contract := c.private(d, 0, nil, box, "A")
+			c.commit(c.all()...)
+			paid := c.withheldWrite(contract)
+			if c.commit(c.all()...); isStillHeld {
+				c.holdByMarker(ad)
+			}
+			saved := c.commit(c.all()...)
+			offer, _ := a.Offer(group)
+			hash, err := a.Void(t.Context(), offer.ID, true)
+			if err != nil {
+				t.Fatal("setup: ", err)
+			}
+			c.commit(a)
+			vote, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
+			c.deliver("D", "A")
+			untilServed := func() {
+				c.until("A serves the payment", func() bool {
+					c.commit(a)
+					r, err := a.servedReceipt(paid)
+					return err == nil && r != nil && r.Status == 1
+				})
+			}
+			untilServed()
+
+			c.goBack(saved)
+			a = c.nodes["A"]
+			untilServed()
+			c.takeAway("D")
+			c.publishRecord(t.Context(), vote.Data(), common.Address{})
+			c.castByD(*offer.Motion, 100)
+			c.commit(a)
+			c.wantReceipt(paid, "", a)
+			c.wantNoAlarm(a)
+		})
+	}
+}
+
+// The node votes with its second key, and withdraws with its third. B then casts the vote that was withdrawn.
+func TestWithdrawalCountsAfterAnotherNewKey(t *testing.T) {
+	t.Parallel()
+	for _, rotatesAgain := range []bool{false, true} {
+		t.Run(fmt.Sprint("third key: ", rotatesAgain), func(t *testing.T) {
+			t.Parallel()
+			n := newNetwork(t, "A", "B", "M", "N").upgrade()
+			for _, key := range []string{"A", "M", "N"} {
+				n.managers[key].name = "node1"
+			}
+			n.managers["B"].isCutOff = true
+			store, present := t.TempDir(), "A"
+			x, b := n.node("A", store), n.node("B", t.TempDir())
+			stop, stopB := n.start(x), n.start(b)
+			n.commit(x, b)
+			_, contract := n.private(x, 0, nil, box, "B")
+			n.commit(x, b)
+			paid := n.keptWrite(b, "B", ab, contract)
+			n.commit(x, b)
+			stopB()
+			rotate := func(next string, former ...string) {
+				stop()
+				n.edit(next, func(m *fakeManager) { m.former, m.payloads = former, maps.Clone(n.managers[present].payloads) })
+				n.edit(present, hasLeft)
+				x, present = n.node(next, store), next
+				stop = n.start(x)
+				n.until("the key is retired", func() bool { n.commit(x); return x.Ledger.Registry.AreRetired(former) })
+			}
+			rotate("N", "A")
+			offer, _ := x.Offer(wire.PartiesHash(ab))
+			if n.void(x); rotatesAgain {
+				rotate("M", "N", "A")
+			}
+			n.deliver("B", present)
+			n.untilFree(x)
+			n.wantReceipt(paid, "", x)
+
+			offer.Decision.Number = 100
+			x.NameBlock(t.Context(), offer.Motion)
+			n.signedBy(offer.Motion, "B")
+			n.commit(x)
+			stop()
+			os.RemoveAll(store)
+			x = n.node(present, store)
+			n.start(x)
+			(&consortium{network: n}).wantStoredStatus(x, paid, 1)
+		})
+	}
+}
+
+// The thief of A's key leaves an open vote, and the key is retired. B pays afterwards, and ends that vote once the node has withdrawn it.
+func TestRetiredKeyLeavesNoOpenVote(t *testing.T) {
+	t.Parallel()
+	for _, number := range []uint64{1, math.MaxUint64} {
+		t.Run(fmt.Sprint("number ", number), func(t *testing.T) {
+			t.Parallel()
+			n, b, contract := beforeNewKeys(t, "N")
+			n.edit("B", func(m *fakeManager) { m.isCutOff = true })
+			now := n.commit(b)
+			at := wire.PositionOf(now, 0) // no transaction is there
+			vote := b.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: now, Number: number, Span: wire.Span{First: at, Last: at}}, ab, []string{"A"})
+			vote.SetFlag(wire.FlagExpelled, []string{"A"})
+			b.NameBlock(t.Context(), vote)
+			n.signedBy(vote, "A")
+
+			n.edit("N", func(m *fakeManager) { m.former, m.payloads = []string{"A"}, maps.Clone(n.managers["A"].payloads) })
+			n.edit("A", hasLeft, b)
+			store := t.TempDir()
+			x := n.node("N", store)
+			stop := n.start(x)
+			n.until("the key is retired", func() bool { n.commit(x, b); return x.Ledger.Registry.AreRetired([]string{"A"}) })
+			paid := n.keptWrite(b, "B", ab, contract)
+			n.deliver("B", "N")
+			n.untilFree(x)
+			n.wantReceipt(paid, "", x)
+
+			vote.Decision.Number = 100
+			n.signedBy(vote, "B")
+			n.commit(x)
+			stop()
+			os.RemoveAll(store)
+			x = n.node("N", store)
+			n.start(x)
+			(&consortium{network: n}).wantStoredStatus(x, paid, 1)
+		})
 	}
 }

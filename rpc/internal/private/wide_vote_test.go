@@ -136,3 +136,56 @@ func TestVoteWithoutVotersCannotNarrowTheWideVote(t *testing.T) {
 		})
 	}
 }
+
+// B casts votes without voters for positions that the chain does not have yet, and later puts its markers there.
+func TestVoteForTheFutureCannotNarrowTheWideVote(t *testing.T) {
+	t.Parallel()
+	for _, castsAhead := range []bool{false, true} {
+		t.Run(fmt.Sprint("votes ahead: ", castsAhead), func(t *testing.T) {
+			t.Parallel()
+			n := newNetwork(t, "A", "B", "N").upgrade()
+			n.managers["A"].name, n.managers["N"].name = "node1", "node1"
+			a, b := n.node("A", t.TempDir()), n.running("B")
+			stop, group := n.start(a), wire.PartiesHash(ab)
+			n.commit(a, b)
+			_, contract := n.private(a, 0, nil, box, "B")
+			now := n.commit(a, b)
+			target := now + 20
+			for i := 0; i < 4 && castsAhead; i++ {
+				span := wire.Span{First: wire.PositionOf(target, i), Last: wire.PositionOf(now, wire.LastStep)}
+				m := a.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: now, Number: uint64(i + 1), Span: span}, ab, ab)
+				m.SetFlag(wire.FlagExpelled, ab)
+				a.NameBlock(t.Context(), m)
+				n.signedBy(m, "B")
+			}
+			n.commit(a, b)
+			n.set(a, 0, contract, 0, 7, "B") // gives the group a new secret
+			for n.commit(a, b) < target-1 {
+			}
+			hash, secret := make([]byte, tm.HashBytes), b.Ledger.Registry.Standing(group).Key
+			for nonce := range uint64(4) {
+				n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, n.account(1), nonce)))
+			}
+			if block := n.commit(a, b); block != target {
+				t.Fatal("setup: ", block)
+			}
+			stop()
+			x := n.rotate("A", "N", b)
+			n.until("the key is retired", func() bool { n.commit(x, b); return x.Ledger.Registry.AreRetired([]string{"A"}) })
+			n.edit("B", hasLeft, x)
+
+			votes := 0
+			for ; len(x.CurrentHolds()) > 0 && votes < 10; votes++ {
+				first := x.CurrentHolds()[group].At
+				n.void(x)
+				n.until("the vote has ended", func() bool {
+					h := x.CurrentHolds()[group]
+					return h.At != first && h.Cause != statedb.CauseVote
+				})
+			}
+			if votes != 1 {
+				t.Errorf("the way out has taken %d votes", votes)
+			}
+		})
+	}
+}

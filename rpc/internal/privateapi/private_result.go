@@ -27,8 +27,8 @@ func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMes
 		_, doubt := api.gate.Enter(ctx, own.Block, ledger.Scope{Parties: own.group.Parties, Change: ledger.MovingContract(to, own.group.Parties)}, 0)
 		receipt, err = api.unannounced(ctx, own.View, public, doubt)
 	}
-	if receipt == nil || !own.chain.Shows(receipt) {
-		return nil, err
+	if receipt != nil && !own.chain.Shows(receipt) {
+		return nil, nil // a doubt about another group must not hold this one
 	}
 	return receipt, err
 }
@@ -109,7 +109,7 @@ func (api *API) hasHashAsData(ctx context.Context, hash common.Hash) (bool, erro
 
 // unannounced returns a failed receipt for a transaction that looks like a private call to a final contract, and was published
 // past its parties. Its public receipt would show a success. doubt is the gate's refusal to say whose contract the recipient is, if
-// any. It is returned only for a transaction with such data.
+// any. It is returned only for a transaction with such data. A receipt that comes with an error only names its group.
 func (api *API) unannounced(ctx context.Context, view *ledger.View, public json.RawMessage, doubt error) (*wire.Receipt, error) {
 	var tx struct {
 		TransactionHash common.Hash
@@ -125,9 +125,9 @@ func (api *API) unannounced(ctx context.Context, view *ledger.View, public json.
 		return nil, doubt
 	}
 	group, err := view.FinalGroupOf(tx.To, view.Block)
-	if group == (common.Hash{}) || err != nil {
+	if group == (common.Hash{}) {
 		return nil, err
 	}
 	const reason = "no party's node has announced this transaction, so it does not count: send it with eth_sendRawPrivateTransaction"
-	return &wire.Receipt{Transaction: tx.TransactionHash, From: tx.From, To: &tx.To, Reason: reason, Block: view.Block, Group: group}, nil
+	return &wire.Receipt{Transaction: tx.TransactionHash, From: tx.From, To: &tx.To, Reason: reason, Block: view.Block, Group: group}, err
 }

@@ -60,8 +60,14 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 		return err
 	}
 	needsSnapshot := r.Registry.NeedsSnapshot(h, change.Own) || wire.Overlaps(change.Own, h.After()) && r.Registry.IsVoidedSince(change)
+	needsAnswer, err := r.followsNotice(h.Proposal, change.At)
+	if err != nil {
+		return err
+	}
 	var received *statedb.ReceivedSnapshot
 	switch {
+	case needsAnswer:
+		step.Cause = statedb.CauseNotice
 	case r.held[wire.PartiesHash(h.Before)].At != 0 || r.changing.Precede(h.Proposal):
 		step.Cause = statedb.CauseGroup
 	case change.Handover != nil && !wire.Overlaps(change.Own, h.Before) && r.changing.HaveBefore(step.At, h.Proposal):

@@ -69,6 +69,12 @@ func (r *Reader) judgeReads(g *evm.Overlay, block uint64) error {
 	for address, contract := range g.View.Visible {
 		if contract != nil {
 			used = append(used, address)
+			// A node that is removed keeps the contract's state, but its chain id may change, and smaller groups no longer see it.
+			if parties := r.Registry.Standing(contract.Parties).Parties; g.View.Tx.GroupChain || !slices.Equal(parties, g.View.Tx.Parties) {
+				if err := r.agreement.judgeNotices(block, MovingContract(address, parties)); err != nil {
+					return err
+				}
+			}
 		} else if change, isWaiting := r.changeFor(address, block, g.View.Tx.Parties); isWaiting {
 			return r.agreement.ErrHeld(change)
 		} else if doubt != nil && !g.View.Tx.IsTrial && g.MayHideContract(address) {

@@ -16,9 +16,13 @@ import (
 
 // Judge applies the gate's rules; see [Guarded].
 func (a *Agreement) Judge(block uint64, scope Scope) error {
-	if err := a.judgeNotices(block, scope.Change); err != nil {
+	if err := a.judgeLedger(block, scope); err != nil || scope.Change == nil {
 		return err
 	}
+	return a.judgeNotices(block, scope.Change)
+}
+
+func (a *Agreement) judgeLedger(block uint64, scope Scope) error {
 	a.rLockAll()
 	defer a.rUnlockAll()
 	err := a.judgeProgress(block)

@@ -88,12 +88,23 @@ func (r *blockRun) checkNotices(open []statedb.Notice, t *wire.Transaction, visi
 	return nil
 }
 
+// followsNotice reports whether an open notice before a change makes that void if it is true.
+func (r *blockRun) followsNotice(change *wire.Proposal, at wire.Position) (bool, error) {
+	for _, n := range r.Registry.NoticesFor(r.manager.LastIdentity()) {
+		if !n.IsOpenFor(change.Before) || n.At >= at {
+			continue
+		}
+		p, err := r.ProposalOfNotice(r.ctx, r.manager, n)
+		if err != nil || p != nil && (slices.ContainsFunc(change.Contracts, p.Names) || change.MovesGroup() && p.MovesGroup()) {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
 // judgeNotices refuses an answer that would be another if the operator approved a notice. It asks the transaction manager, so the
 // caller holds no lock.
 func (a *Agreement) judgeNotices(block uint64, changes *ChangeFilter) error {
-	if changes == nil {
-		return nil
-	}
 	for _, n := range a.Registry.NoticesFor(a.manager.LastIdentity()) {
 		if !n.IsOpenFor(changes.parties) || n.At.Block() > block {
 			continue

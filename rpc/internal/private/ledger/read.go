@@ -74,15 +74,18 @@ func (r *Reader) Receipt(tx common.Hash, block uint64) (*wire.Receipt, error) {
 	return found.receipts[tx], err
 }
 
-// FinalGroupOf returns the group of a contract in a block, or zero unless only tagged transactions could change it there. It refuses
-// if the others may have removed a former key of this node from the contract by then, as that gets no notice.
+// FinalGroupOf returns the group of a contract in a block, or zero unless only tagged transactions could change it there, and this
+// node was a party. A former key gets no notice of its removal, so for the time until its retirement the group may come with a refusal.
 func (r *Reader) FinalGroupOf(a common.Address, block uint64) (common.Hash, error) {
 	group, err := readState(r, block-1, func(state *statedb.State) (common.Hash, error) { return r.Registry.ProtectedGroupOf(state, a) })
-	parties, _ := r.Contract(a)
-	if err != nil || !wire.Overlaps(r.Registry.Standing(group).Parties, r.manager.LastIdentity().Former) {
+	then, former := r.Registry.Standing(group).Parties, r.manager.LastIdentity().Former
+	if err != nil || !wire.Overlaps(then, former) {
 		return group, err
+	} else if r.Registry.WasRetiredBefore(then, block) {
+		return common.Hash{}, nil
 	}
-	return group, r.agreement.judgeAbsence(a, block, wire.Overlaps(parties, r.manager.LastIdentity().Former))
+	now, _ := r.Contract(a)
+	return group, r.agreement.judgeAbsence(a, block, wire.Overlaps(now, former))
 }
 
 // Results returns the receipts and logs of a block that has run.

@@ -88,7 +88,7 @@ func (x *Executor) promiseLostVotes(ctx context.Context, last uint64) error {
 		if !votes.IsVoid(votes.Promised.First) {
 			firsts = append(firsts, votes.Promised.First)
 		}
-		for _, each := range votes.Voided {
+		for _, each := range slices.Concat(votes.Voided, votes.Cast) {
 			if each.In > last {
 				firsts = append(firsts, each.First)
 			}

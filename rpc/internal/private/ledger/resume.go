@@ -59,9 +59,11 @@ func (x *Executor) lookForPayloads(ctx context.Context) error {
 	for _, h := range x.holds {
 		if h.Cause == statedb.CausePayload {
 			names = append(names, h.Name)
-		} else if h.Cause == statedb.CauseNotice { // the notice ends when its authors leave the network
-			x.resumeFrom = 1
 		}
+	}
+	waiting := slices.AppendSeq(slices.Clone(x.changing), maps.Values(x.holds))
+	if slices.ContainsFunc(waiting, func(h FirstWait) bool { return h.Cause == statedb.CauseNotice }) {
+		x.resumeFrom = 1 // the notice ends when its authors leave the network
 	}
 	if len(names) == 0 || x.arriving != nil && len(x.arriving) == 0 { // a transaction manager that hangs must not hold back public blocks
 		return nil

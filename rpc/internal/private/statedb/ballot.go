@@ -26,6 +26,7 @@ type voting struct {
 	open    map[string]*wire.Decided    // by party
 	ended   map[wire.Subject]*endedVote // their approvers cannot withdraw
 	voided  []voided                    // for this node
+	cast    []voided                    // what this node has voted on, with the vote's block
 	own     uint64                      // number of this node's latest vote
 }
 
@@ -62,7 +63,7 @@ const maxHonestNumber = 1 << 62
 func (g *openedGroup) takesVote(d *wire.Decided) bool {
 	vote, allowed := d.Content(), maxVotes+(d.At.Block()-g.keys[0].Opened)/maxVotes
 	isNew := func(party string) bool { return vote.Number > g.numbers[party] && g.counts[party] < allowed }
-	return vote.Span.Last.Block() < d.At.Block() && slices.ContainsFunc(d.Signers, isNew)
+	return vote.Span.First <= vote.Span.Last && vote.Span.Last.Block() < d.At.Block() && slices.ContainsFunc(d.Signers, isNew)
 }
 
 // countVote replaces the open vote of the signers. A vote for the empty span withdraws it.
@@ -78,6 +79,15 @@ func (g *openedGroup) countVote(d *wire.Decided) {
 			if g.numbers[party], g.open[party] = vote.Number, d; vote.Span == (wire.Span{}) {
 				delete(g.open, party)
 			}
+		}
+	}
+	if vote := d.Content(); d.IsOwn() && vote.Span.First != 0 {
+		g.cast = append(g.cast, voided{Reach{vote.Span, vote.IsWide()}, d.At.Block()})
+	}
+	for party, earlier := range g.open { // a later key replaces the node's other votes, though they still count on the other nodes
+		if earlier != d && earlier.IsOwn() && d.IsOwn() && !wire.IsSubset(d.Signers, g.parties) {
+			disowned := *earlier
+			disowned.Own, g.open[party] = nil, &disowned
 		}
 	}
 	for g.endOneVote(d.At.Block()) {
@@ -181,6 +191,7 @@ func (r *Registry) VotesFrom(group common.Hash, first wire.Position) (open, ende
 // Ballot is what a node knows about its votes in a group.
 type Ballot struct {
 	Voided   []voided
+	Cast     []voided      // all of this node's votes on the chain
 	Open     Reach         // of this node's open vote on the chain
 	Promised Reach         // of its later ones
 	Number   uint64        // of its latest vote
@@ -207,7 +218,7 @@ func (r *Registry) Ballot(group common.Hash, own []string) (b Ballot) {
 	if g == nil {
 		return b
 	}
-	b.Voided, b.Number = g.voided, g.own
+	b.Voided, b.Cast, b.Number = g.voided, g.cast, g.own
 	if len(own) > 0 && g.numbers[own[0]] > 0 { // the present key has taken over from the former ones
 		b.Number, own = g.numbers[own[0]], own[:1]
 	}

@@ -46,7 +46,7 @@ class VoidMotion(Motion):
         if others := hold.get("otherGroups"):
             subject += f"; the vote is also cast in {others} more group{'s' * (others > 1)} with a party that has left"
         for party in parties_with(known, hold.get("notAsked", ())):
-            subject += f"; {party} has a new key and is not asked, so let it vote first, or it may get other results"
+            subject += f"; {party} has a new key and is not asked, so it may get other results; let it vote first"
         labels = {party.name: party.alias for party in self._parties}
         super().__init__(f"void-{short(hold['id'])}", subject, lambda name: labels.get(name) or name)
 
