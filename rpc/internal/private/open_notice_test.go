@@ -7,8 +7,12 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/core/vm/program"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // removedFrom is removedWhileDenied for any contract of A, B and D. The chain id stays with the group.
@@ -94,4 +98,132 @@ func TestChangeThatDependsOnANoticeWaitsForTheAnswer(t *testing.T) {
 		return slices.Equal(parties, ab) && d.KnowsAllContracts()
 	})
 	c.wantNoAlarm(d)
+}
+
+// A true notice takes the chain id from D. A and B go on at the group's URL, and D is asked at the same URL. Nobody cheats.
+func TestGroupURLRefusesWhileANoticeTakesItsChainID(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	g := c.groupAt(a, abd)
+	c.removedWhileDenied()
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, nil, program.New().Op(vm.PUSH0, vm.PUSH0, vm.LOG0).Bytes())
+	c.relay(a, signed, ab)
+	block := c.commit(c.all()...)
+	for _, q := range questionsAboutGroup(c, block) {
+		c.wantAnswerOfA("D", g.Path(), q[0], q[1], q[2])
+	}
+}
+
+// wantKeptThroughApproval checks that D refuses a call at the plain URL, or answers as it does after it has approved the notice.
+func (c *consortium) wantKeptThroughApproval(change common.Address, call string) {
+	c.Helper()
+	d := c.nodes["D"]
+	first := c.portOf(d)("eth_call", call).Get("result").Str
+	c.answer(d, change, true)
+	c.untilFree(d)
+	if now := c.portOf(d)("eth_call", call); first != "" && now.Get("result").Str != first {
+		c.Errorf("D has returned %s, and now returns %s; A returns %s", first, now.Raw, c.portOf(c.nodes["A"])("eth_call", call).Raw)
+	}
+}
+
+// A true notice takes one contract of A, B and D. Another one, which stays, looks at it. Nobody cheats.
+func TestCallOfTheSameGroupThatReadsANoticedContractIsRefused(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	_, reader := c.private(a, 0, nil, sizeReader, abd...)
+	c.commit(c.all()...)
+	change := c.removedFrom(c.contracts[1])
+	block := c.commit(c.all()...)
+	c.wantKeptThroughApproval(change, fmt.Sprintf(`[{"to":"%v","data":"%v"},"0x%x"]`, reader, common.BytesToHash(c.contracts[1][:]), block))
+}
+
+// As TestCallToASignerWaitsForTheAnswerToTheNotice, for eth_call at the plain URL.
+func TestReadThatCallsASignerIsRefusedWhileANoticeIsOpen(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	code := program.New().Call(nil, c.account(3), 0, 0, 0, 0, 0).Op(vm.PUSH0, vm.MSTORE).Return(0, 32).Bytes()
+	_, caller := c.private(a, 0, nil, program.New().ReturnViaCodeCopy(code).Bytes(), abd...)
+	g := c.groupAt(a, abd)
+	raw, _ := c.signWith(g.ChainID, g.FirstNonce, &c.contracts[1], write(0, 1))
+	c.relay(a, raw, abd)
+	c.commit(c.all()...)
+	change := c.removedWhileDenied()
+	block := c.commit(c.all()...)
+	c.wantKeptThroughApproval(change, fmt.Sprintf(`[{"to":"%v"},"0x%x"]`, caller, block))
+}
+
+// D publishes a false notice and keeps its text back, so no operator sees it. D then leaves the contract, with its consent, and has a
+// withheld transaction of another group in the block of that change. It delivers both payloads when A and B have gone on alone.
+func TestRemovedPartyCannotUndoItsRemovalWithALateNotice(t *testing.T) {
+	t.Parallel()
+	for _, hasNotice := range []bool{false, true} {
+		t.Run(fmt.Sprint("notice: ", hasNotice), func(t *testing.T) {
+			t.Parallel()
+			c, a, b, d := finalBoxes(t)
+			contract := c.contracts[1]
+			_, trifle := c.private(d, 0, nil, box, "A")
+			c.commit(c.all()...)
+			if hasNotice {
+				c.withholding("D", honestParties, func() { c.claimRemovalInVain(contract) })
+			}
+			request := removing("D", contract)
+			request.KeepChainID = new(bool)
+			change, _ := c.propose(a, request)
+			c.commit(c.all()...)
+			c.vote(b, 0, change, statedb.ExtensionVote(true))
+			c.vote(d, 0, change, statedb.ExtensionVote(true))
+			land := c.delaying(func() {
+				c.commit(c.all()...)
+				c.until("the nodes have signed", func() bool {
+					c.mining.Lock()
+					defer c.mining.Unlock()
+					return len(*c.delayed) > 0
+				})
+			})
+			c.withheldWrite(trifle)
+			land()
+			c.commit(c.all()...)
+			c.until("the change is done", func() bool { return c.changeAt(a, change).State == ledger.ChangeDone })
+			paid := c.set(b, 0, contract, 0, 42, ab...)
+			c.commit(c.all()...)
+			c.wantReceipt(paid, "", a, b)
+			if len(a.Status().Held) != 1 {
+				t.Fatal("the scene is wrong:", a.Status().Held)
+			}
+
+			c.deliver("D", "A")
+			c.until("D's transaction has run", func() bool {
+				c.commit(a)
+				return !slices.ContainsFunc(a.Status().Held, func(h changes.Hold) bool { return h.Cause == statedb.CausePayload })
+			})
+			c.commit(a)
+			if parties, _ := a.Contract(contract); !slices.Equal(parties, ab) {
+				t.Errorf("the contract has the parties %v again", parties)
+			}
+			if _, err := a.servedReceipt(paid); err != nil {
+				t.Error("the receipt of A and B's own transaction:", err)
+			}
+			if _, err := a.servedStorage(c.contracts[2], common.Hash{}, a.Block()); err != nil {
+				t.Error("a contract that never had D as a party:", err)
+			}
+			if hasNotice { // the operator's way out works
+				c.answer(a, a.Ledger.Registry.Unanswered()[0].Address(), false)
+				c.until("the group goes on", func() bool { c.commit(a); return a.KnowsAllContracts() })
+				c.wantReceipt(paid, "", a, b)
+				c.wantNoAlarm(a)
+			}
+		})
+	}
+}
+
+// claimRemovalInVain is claimRemoval with a further address that has no contract, so that D's own node does not apply the change.
+func (c *consortium) claimRemovalInVain(contract common.Address) {
+	d := c.nodes["D"]
+	p := &wire.Proposal{Contracts: []common.Address{contract, common.MaxAddress}, Before: abd, IsTagged: true}
+	p.Leave = []wire.Departure{{Party: "A", Absent: true}, {Party: "B", Absent: true}}
+	name, _ := statedb.Attach(c.Context(), d.Manager, abd, p.Encode())
+	m := removal(d, abd, ab, []string{"D"}, name)
+	m.Decision.Change = wire.DecodeProposal(p.Encode(), nil).ID(m.Decision.Proposal)
+	c.signedBy(m, "D")
+	c.commit(c.all()...)
 }

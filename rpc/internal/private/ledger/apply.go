@@ -60,7 +60,7 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 		return err
 	}
 	needsSnapshot := r.Registry.NeedsSnapshot(h, change.Own) || wire.Overlaps(change.Own, h.After()) && r.Registry.IsVoidedSince(change)
-	needsAnswer, err := r.followsNotice(h.Proposal, change.At)
+	needsAnswer, err := r.followsNotice(h, change.At)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 
 	"quorumkit.invalid/rpc/internal/private/evm"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -69,23 +70,31 @@ func (r *Reader) judgeReads(g *evm.Overlay, block uint64) error {
 	for address, contract := range g.View.Visible {
 		if contract != nil {
 			used = append(used, address)
-			// A node that is removed keeps the contract's state, but its chain id may change, and smaller groups no longer see it.
-			if parties := r.Registry.Standing(contract.Parties).Parties; g.View.Tx.GroupChain || !slices.Equal(parties, g.View.Tx.Parties) {
-				if err := r.agreement.judgeNotices(block, MovingContract(address, parties)); err != nil {
-					return err
-				}
-			}
 		} else if change, isWaiting := r.changeFor(address, block, g.View.Tx.Parties); isWaiting {
 			return r.agreement.ErrHeld(change)
 		} else if doubt != nil && !g.View.Tx.IsTrial && g.MayHideContract(address) {
 			return doubt
 		}
 	}
-	scope := Scope{Addresses: used, ReadsState: true}
-	if g.View.Tx.GroupChain && len(g.View.Tx.Parties) > 0 {
-		scope.Change = MovingChainID(g.View.Tx.Parties...)
+	return cmp.Or(r.agreement.Judge(block, Scope{Addresses: used, ReadsState: true}), r.judgeNoticedReads(g.View.Tx, g.View.Visible, block))
+}
+
+// judgeNoticedReads is checkNotices for a call. A node that is removed keeps the contract's state, so it answers a call at the plain
+// URL that looks at nothing else.
+func (r *Reader) judgeNoticedReads(t *wire.Transaction, visible map[common.Address]*statedb.Account, block uint64) (err error) {
+	looksFurther := t.GroupChain || t.To == nil
+	for address := range visible {
+		looksFurther = looksFurther || address != *t.To && address != t.From
 	}
-	return r.agreement.Judge(block, scope)
+	if !looksFurther {
+		return nil
+	}
+	for address, contract := range visible {
+		if contract != nil && err == nil {
+			err = r.agreement.judgeNotices(block, MovingContract(address, r.Registry.Standing(contract.Parties).Parties))
+		}
+	}
+	return cmp.Or(err, r.agreement.judgeNotices(block, MovingChainID(t.Parties...)))
 }
 
 // judgeWider refuses if a group that has at least some parties is held or stopped. It may then have contracts that this node lacks.

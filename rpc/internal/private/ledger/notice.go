@@ -88,8 +88,11 @@ func (r *blockRun) checkNotices(open []statedb.Notice, t *wire.Transaction, visi
 	return nil
 }
 
-// followsNotice reports whether an open notice before a change makes that void if it is true.
-func (r *blockRun) followsNotice(change *wire.Proposal, at wire.Position) (bool, error) {
+// followsNotice reports whether an open notice before a change makes that void if it is true. A change that has run keeps its effect.
+func (r *blockRun) followsNotice(change *statedb.Handover, at wire.Position) (bool, error) {
+	if effect, err := statedb.NewState(r.State.From, r.block.Number()).Effect(change.Proposal, change.Address); effect != (common.Hash{}) || err != nil {
+		return false, err
+	}
 	for _, n := range r.Registry.NoticesFor(r.manager.LastIdentity()) {
 		if !n.IsOpenFor(change.Before) || n.At >= at {
 			continue
