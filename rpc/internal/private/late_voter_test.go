@@ -8,6 +8,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 func isAllowed(m *fakeManager) { m.hasLeft = false }
@@ -166,4 +167,83 @@ func TestReturnedPartyNeedsOneVoteForAllGroups(t *testing.T) {
 	c.commit(a, b)
 	c.void(b)
 	c.untilFree(a, b)
+}
+
+// B votes, and A gets the new key N. A vote of the old key, which is slow or a thief's, comes after its retirement. D ends that
+// vote, and is expelled.
+func TestNewKeyCanJoinTheVoteOfItsFormerKey(t *testing.T) {
+	t.Parallel()
+	for _, oldVote := range []string{"in time", "slow", "a thief's"} {
+		t.Run(oldVote, func(t *testing.T) {
+			t.Parallel()
+			n := newNetwork(t, "A", "B", "D", "N").upgrade()
+			n.managers["A"].name, n.managers["N"].name = "node1", "node1"
+			a, b, d := n.node("A", t.TempDir()), n.running("B"), n.node("D", t.TempDir())
+			stop, stopD := n.start(a), n.start(d)
+			n.commit(a, b, d)
+			n.private(a, 0, nil, box, "B", "D")
+			n.commit(a, b, d)
+			stopD()
+			group := wire.PartiesHash(abd)
+			hash, secret := make([]byte, tm.HashBytes), b.Ledger.Registry.Standing(group).Key
+			n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, n.account(1), 0)))
+			n.commit(a, b)
+			first, _ := b.Offer(group)
+			n.void(b)
+			land := func() { n.signedBy(first.Motion, "A") }
+			if oldVote != "a thief's" {
+				land = n.delaying(func() { n.void(a) })
+			}
+			if oldVote == "in time" {
+				land()
+			}
+			stop()
+			x := n.rotate("A", "N", b)
+			n.until("the key is retired", func() bool { n.commit(x, b); return x.Ledger.Registry.AreRetired([]string{"A"}) })
+			first.Decision.Number = 100
+			b.NameBlock(t.Context(), first.Motion)
+			land()
+			n.signedBy(first.Motion, "D")
+			n.untilFree(b)
+			n.edit("D", hasLeft, x, b)
+			if n.commit(x); oldVote != "in time" {
+				n.void(x)
+			}
+			n.untilFree(x)
+		})
+	}
+}
+
+// D claims version 4, and B is denied. A's first vote is slow, so A casts a longer one, and D ends both. Then B returns.
+func TestReturnedPartyJoinsTheLongerOfTwoVotes(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	group := wire.PartiesHash(abd)
+	c.holdByMarker(abd)
+	c.commit(c.all()...)
+	c.edit("D", func(m *fakeManager) { m.version = wire.Version4 }, a, d)
+	c.edit("B", hasLeft, a, d)
+	short, _ := a.Offer(group)
+	landShort := c.voteInPool(a)
+	c.holdByMarker(abd)
+	c.commit(a, b, d)
+	long, _ := a.Offer(group)
+	landLong := c.voteInPool(a)
+	c.takeAway("D")
+	c.castByD(*short.Motion, 100)
+	landShort()
+	landLong()
+	c.castByD(*long.Motion, 101)
+	c.untilFree(a)
+	c.edit("B", isAllowed, a, b)
+	c.edit("D", hasLeft, a, b)
+	c.commit(a, b)
+
+	for range 20 { // the votes are in a map
+		if offer, _ := b.Offer(group); offer.ID != long.ID {
+			t.Fatalf("B is offered %+v", offer)
+		}
+	}
+	c.void(b)
+	c.untilFree(b)
 }

@@ -1,11 +1,13 @@
 package private
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 func TestRestoredNodeUndoesBlocksAfterTheBackupsChain(t *testing.T) {
@@ -37,4 +39,83 @@ func TestRestoredNodeUndoesBlocksAfterTheBackupsChain(t *testing.T) {
 		t.Errorf("at block %d, not %d", a.Block(), number)
 	}
 	n.wantValue(contract, 1, 2, a)
+}
+
+// A votes, gets the payload and withdraws. The network is restored and loses the withdrawal, while A's state is newer than the chain.
+// That state lacks the vote itself, as the withdrawal has overtaken it, or as an earlier restore has lost it.
+func TestLostWithdrawalOfAVoteThatTheChainLacks(t *testing.T) {
+	t.Parallel()
+	for _, way := range []string{"overtaken", "second restore"} {
+		t.Run(way, func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			group := wire.PartiesHash(ad)
+			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
+			_, contract := c.private(d, 0, nil, box, "A")
+			c.commit(c.all()...)
+			paid := c.withheldWrite(contract)
+			c.commit(c.all()...)
+			saved := c.commit(c.all()...)
+			offer, _ := a.Offer(group)
+			untilServed := func() {
+				c.until("A serves the payment", func() bool {
+					c.commit(a)
+					r, err := a.servedReceipt(paid)
+					return err == nil && r != nil && r.Status == 1
+				})
+			}
+			landVote := c.voteInPool(a)
+			if way == "second restore" {
+				landVote()
+				c.commit(a)
+				c.goBack(saved)
+				a = c.nodes["A"]
+				saved = c.commit(a)
+			}
+			c.deliver("D", "A")
+			untilServed()
+			if way == "overtaken" {
+				landVote()
+				untilServed()
+			}
+
+			c.goBack(saved)
+			a = c.nodes["A"]
+			untilServed()
+			c.takeAway("D")
+			c.castByD(*offer.Motion, 100)
+			landVote()
+			c.wantStoredStatus(a, paid, 1)
+		})
+	}
+}
+
+// A payload arrives late, and nobody votes. The network is restored to a block between the marker and the arrival.
+func TestGuardWatchesALateResultAfterARestore(t *testing.T) {
+	t.Parallel()
+	for _, isRestored := range []bool{false, true} {
+		t.Run(fmt.Sprint("restored: ", isRestored), func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			group := wire.PartiesHash(ad)
+			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
+			_, contract := c.private(d, 0, nil, box, "A")
+			c.commit(c.all()...)
+			paid := c.withheldWrite(contract)
+			saved := c.commit(c.all()...)
+			at := a.CurrentHolds()[group].At
+			c.commit(c.all()...)
+			c.deliver("D", "A")
+			if c.untilFree(a); isRestored {
+				c.goBack(saved)
+				a = c.nodes["A"]
+			}
+			c.untilFree(a)
+			c.commit(a)
+			c.wantReceipt(paid, "", a)
+			if isWatched, err := a.Journal.HasServed(group, at); !isWatched || err != nil {
+				t.Errorf("A serves a result that its journal lacks, so the guard would accept any other; error %v", err)
+			}
+		})
+	}
 }

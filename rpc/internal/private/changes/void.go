@@ -100,7 +100,7 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 			promised.IsWide = before.IsWide && offer.IsWide
 		}
 		if vote.Number = promised.Number; !approves {
-			vote.Span = wire.Span{}
+			vote.Withdraw(promised.Span.First)
 		}
 		if err := statedb.Save(k.Journal.Db, statedb.Key(statedb.PromiseKey, group[:]), promised, pebble.Sync); err != nil {
 			return votes, err

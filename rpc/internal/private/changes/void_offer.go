@@ -146,11 +146,10 @@ func (k *Keeper) wideOffer(parties, absent []string, head uint64, joinsNarrow bo
 // voteToJoin returns a vote from a position on that all other members have ended while this node was denied. They are no longer
 // asked, so it has to join that one.
 func (k *Keeper) voteToJoin(parties, absent []string, first wire.Position, isWide bool) *wire.Motion {
-	own := k.manager.LastIdentity().Keys
-	others := wire.Without(parties, slices.Concat(absent, own)...)
+	others := wire.Without(parties, slices.Concat(absent, k.manager.LastIdentity().Keys)...)
 	_, ended := k.Registry.VotesFrom(wire.PartiesHash(parties), first)
 	for _, m := range ended {
-		if m.Decision.IsWide() == isWide && len(others) > 0 && wire.IsSubset(others, k.Registry.Approvers(m)) && !wire.Overlaps(m.Voters(), own) {
+		if m.Decision.IsWide() == isWide && len(others) > 0 && wire.IsSubset(others, k.Registry.Approvers(m)) {
 			return m
 		}
 	}

@@ -120,7 +120,7 @@ func (x *Executor) firstDecidedBlock(d *wire.Decision) uint64 {
 	case wire.Checkpoint:
 		return d.Block
 	case wire.VoidVote:
-		return d.Span.First.Block()
+		return d.VotedFrom().Block()
 	case wire.Acceptance, wire.Objection:
 		return wire.Position(d.Number).Block()
 	case wire.HandedOver:

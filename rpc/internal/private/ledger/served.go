@@ -153,6 +153,7 @@ func (x *Executor) checkUpToHead(ctx context.Context) error {
 	if err = cmp.Or(err, x.forgetReplacedBlocks(ctx)); err != nil {
 		return err
 	}
+	from = min(from, x.checked+1) // that may have lowered it
 	check := func(block uint64, found *statedb.StoredBlock) (bool, error) {
 		if block > x.Head.Number {
 			return false, nil
@@ -230,7 +231,13 @@ func (x *Executor) forgetServed(after uint64) error {
 	}
 	batch := x.Journal.Db.NewBatch()
 	defer batch.Close()
-	err := x.Journal.Reopen(batch, 0, func(each statedb.ServedGroup) bool { return each.WrittenAt > after })
+	reopened, err := x.Journal.Reopen(batch, 0, func(each statedb.ServedGroup) bool { return each.WrittenAt > after })
+	if reopened > 0 { // the journal must get them again before they are served
+		x.lock.Lock()
+		x.checked = min(x.checked, reopened-1)
+		err = errors.Join(err, x.saveChecked(pebble.Sync))
+		x.lock.Unlock()
+	}
 	batch.DeleteRange(statedb.Key(statedb.ServedBlockKey, wire.Number(after+1)), statedb.UpperBound(statedb.Key(statedb.ServedBlockKey)), nil)
 	if err = errors.Join(err, statedb.Save(batch, statedb.Key(statedb.LastServedKey), statedb.Head{Number: after}, nil)); err == nil {
 		err = batch.Commit(pebble.Sync)
@@ -254,7 +261,7 @@ func (x *Executor) reopenVoided(d *wire.Decided) error {
 	}
 	batch := x.Journal.Db.NewBatch()
 	defer batch.Close()
-	err = x.Journal.Reopen(batch, promised.Served.Block(), func(each statedb.ServedGroup) bool {
+	_, err = x.Journal.Reopen(batch, promised.Served.Block(), func(each statedb.ServedGroup) bool {
 		return wire.IsSubset(x.Registry.Standing(each.Group).Parties, d.Motion.Parties)
 	})
 	if promised.Served = 0; err == nil {

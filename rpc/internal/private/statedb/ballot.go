@@ -26,7 +26,7 @@ type voting struct {
 	open    map[string]*wire.Decided    // by party
 	ended   map[wire.Subject]*endedVote // their approvers cannot withdraw
 	voided  []voided                    // for this node
-	cast    []voided                    // what this node has voted on, with the vote's block
+	cast    []voided                    // see Ballot.Cast
 	own     uint64                      // number of this node's latest vote
 }
 
@@ -81,8 +81,8 @@ func (g *openedGroup) countVote(d *wire.Decided) {
 			}
 		}
 	}
-	if vote := d.Content(); d.IsOwn() && vote.Span.First != 0 {
-		g.cast = append(g.cast, voided{Reach{vote.Span, vote.IsWide()}, d.At.Block()})
+	if d.IsOwn() {
+		g.cast = append(g.cast, voided{Reach{Span: wire.Span{First: d.Content().VotedFrom()}}, d.At.Block()})
 	}
 	for party, earlier := range g.open { // a later key replaces the node's other votes, though they still count on the other nodes
 		if earlier != d && earlier.IsOwn() && d.IsOwn() && !wire.IsSubset(d.Signers, g.parties) {
@@ -170,7 +170,7 @@ func (r *Registry) Approvers(vote *wire.Motion) []string {
 	return nil
 }
 
-// VotesFrom returns the open and the ended votes of a group that begin at a position.
+// VotesFrom returns the open and the ended votes of a group that begin at a position. The longest of the ended ones comes first.
 func (r *Registry) VotesFrom(group common.Hash, first wire.Position) (open, ended []*wire.Motion) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -185,13 +185,16 @@ func (r *Registry) VotesFrom(group common.Hash, first wire.Position) (open, ende
 			ended = append(ended, each.vote)
 		}
 	}
+	slices.SortFunc(ended, func(a, b *wire.Motion) int {
+		return cmp.Or(cmp.Compare(b.Decision.Span.Last, a.Decision.Span.Last), bytes.Compare(a.Decision.Flags, b.Decision.Flags))
+	})
 	return open, ended
 }
 
 // Ballot is what a node knows about its votes in a group.
 type Ballot struct {
 	Voided   []voided
-	Cast     []voided      // all of this node's votes on the chain
+	Cast     []voided      // the first step and the block of each vote and withdrawal of this node
 	Open     Reach         // of this node's open vote on the chain
 	Promised Reach         // of its later ones
 	Number   uint64        // of its latest vote

@@ -2,6 +2,7 @@ package statedb
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -130,19 +131,21 @@ func (s ServedGroup) With(other ServedGroup) ServedGroup {
 	return s
 }
 
-// Reopen forgets some results from a block on.
-func (j *Journal) Reopen(batch *pebble.Batch, from uint64, isForgotten func(ServedGroup) bool) error {
-	return Each(j.Db, Key(ServedBlockKey), Key(ServedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
+// Reopen forgets some results from a block on. It returns the first block that had any, or 0.
+func (j *Journal) Reopen(batch *pebble.Batch, from uint64, isForgotten func(ServedGroup) bool) (first uint64, err error) {
+	err = Each(j.Db, Key(ServedBlockKey), Key(ServedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
 		var entry ServedBlock
 		err := rlp.DecodeBytes(value, &entry)
 		for i, each := range entry.Groups {
 			if isForgotten(each) {
 				entry.Groups[i] = ServedGroup{Group: each.Group, IsOpen: true}
 				Save(batch, at, entry, nil)
+				first = cmp.Or(first, binary.BigEndian.Uint64(at[1:]))
 			}
 		}
 		return true, err
 	})
+	return first, err
 }
 
 // HasServed reports whether the journal has the result of a group's step.

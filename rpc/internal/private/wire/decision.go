@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -67,7 +68,7 @@ type Decision struct {
 	// position of its change here.
 	Number     uint64
 	Span       Span           // to void; see also Anchor
-	Proposal   common.Address // of a change
+	Proposal   common.Address // of a change; see also VotedFrom
 	Change     common.Hash    // see Proposal.ID
 	Digest     common.Hash    // of a snapshot; zero for a change that has turned out void
 	Attachment []byte         // name of the payload with a proposal or a snapshot
@@ -106,6 +107,18 @@ func (d *Decision) SetAnchor(a Anchor) {
 	} else {
 		d.Span = Span{Position(binary.BigEndian.Uint64(a[:8])), Position(binary.BigEndian.Uint64(a[8:]))}
 	}
+}
+
+// VotedFrom returns the first step of a vote, or of the votes that a withdrawal takes back. A withdrawal has the empty span, so it
+// has that step in a field that votes have no other use for. It is 0 in those of earlier releases.
+func (d *Decision) VotedFrom() Position {
+	return cmp.Or(d.Span.First, Position(binary.BigEndian.Uint64(d.Proposal[:])))
+}
+
+// Withdraw turns a vote into the withdrawal of those from a step on.
+func (d *Decision) Withdraw(from Position) {
+	d.Span = Span{}
+	copy(d.Proposal[:], from.Bytes())
 }
 
 func (m *Motion) SetFlag(flag byte, parties []string) {
