@@ -13,7 +13,8 @@ import (
 )
 
 // D withholds payloads in one group, and the others vote to void them. Their votes reach the chain late, D repeats any of them at any
-// time, and it is denied and allowed again. In every third life, so is C. No receipt may change, not even in a rebuild, the honest
+// time, and it is denied and allowed again. In every third life, so is C; in the others the network is restored. No
+// receipt may change, not even in a rebuild, the honest
 // parties must agree, and their votes must free the group once D is expelled.
 func TestVotesKeepReceipts(t *testing.T) {
 	t.Parallel()
@@ -42,10 +43,11 @@ func TestVotesKeepReceipts(t *testing.T) {
 
 type voteLife struct {
 	*consortium
-	honest, parties []string
-	deniesC         bool
-	cast            []wire.Motion // by the honest parties
-	onTheirWay      []func()      // each puts a vote into a block
+	honest, parties  []string
+	deniesC          bool
+	cast             []wire.Motion // by the honest parties
+	onTheirWay, sent []func()      // each puts a vote into a block
+	firstBlock       uint64        // after the contract's creation
 }
 
 func newVoteLife(t *testing.T, seed uint64) *voteLife {
@@ -55,7 +57,7 @@ func newVoteLife(t *testing.T, seed uint64) *voteLife {
 	l.edit("D", func(m *fakeManager) { m.isCutOff = true }) // its digests would stop the contract, as it runs what the others void
 	_, contract := l.private(l.nodes["A"], 0, nil, box, l.parties...)
 	l.contracts = []common.Address{contract}
-	l.commit(l.all()...)
+	l.firstBlock = l.commit(l.all()...)
 	l.setRecoveryWait(20 * time.Millisecond)
 	return l
 }
@@ -87,7 +89,9 @@ func (l *voteLife) step() {
 		l.edit("D", func(m *fakeManager) { m.hasLeft = !m.hasLeft }, l.all()...)
 	case action < 93:
 		l.edit("D", func(m *fakeManager) { m.version = oneOf(l.consortium, []int{wire.Version4, wire.LatestVersion}) }, l.all()...)
-	case l.deniesC:
+	case !l.deniesC:
+		l.restoreNetwork()
+	default:
 		l.landAll() // a vote without C that ends after its return is like one that was cast then
 		l.edit("C", func(m *fakeManager) { m.hasLeft = !m.hasLeft }, l.all()...)
 	}
@@ -110,15 +114,16 @@ func (l *voteLife) vote(party string) {
 	if held := x.Status().Held; offer == nil || len(held) == 0 || !held[0].CanVoid {
 		return
 	}
+	before := len(l.cast)
 	land := l.delaying(func() {
 		if hash, _ := x.Void(l.Context(), offer.ID, true); hash != nil { // the hold may have ended
 			l.cast = append(l.cast, *offer.Motion)
 			l.counts[fmt.Sprint("wide: ", offer.IsWide)]++
 		}
 	})
-	if l.IntN(4) == 0 || !offer.IsWide && l.IntN(3) > 0 {
+	if l.sent = append(l.sent, land); len(l.cast) == before || l.IntN(4) == 0 || !offer.IsWide && l.IntN(3) > 0 {
 		land()
-	} else if len(l.cast) > 0 { // otherwise there was no vote
+	} else {
 		l.onTheirWay = append(l.onTheirWay, land)
 	}
 }
@@ -136,6 +141,15 @@ func (l *voteLife) repeatVote() {
 	l.nodes["D"].PublishAlone(l.Context(), &vote)
 }
 
+// restoreNetwork loses the latest blocks. D can send the latest votes again.
+func (l *voteLife) restoreNetwork() {
+	head := l.commit(l.all()...)
+	l.goBack(max(l.firstBlock, head-min(head, 1+l.Uint64N(8))))
+	l.markers = slices.DeleteFunc(l.markers, func(marker *types.Transaction) bool { return marker.Nonce() >= l.nonces[l.account(1)] })
+	l.onTheirWay = append(l.onTheirWay, l.sent[max(0, len(l.sent)-2*len(l.honest)):]...)
+	l.counts["chains"]++
+}
+
 func (l *voteLife) landAll() {
 	for _, land := range l.onTheirWay {
 		land()
@@ -148,10 +162,10 @@ func (l *voteLife) landAll() {
 func (l *voteLife) observe() (refusals int) {
 	for _, party := range l.honest {
 		x := l.nodes[party]
-		for i, marker := range l.markers {
+		for _, marker := range l.markers {
 			if receipt, err := l.servedStatus(x, marker); err != nil {
 				refusals++
-			} else if l.record(receipt, "marker", i); len(l.changed) > 0 {
+			} else if l.record(receipt, marker.Hash()); len(l.changed) > 0 {
 				l.Fatalf("at %s: %s\n%+v", party, l.changed[0], x.Status())
 			}
 		}
