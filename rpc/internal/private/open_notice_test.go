@@ -227,3 +227,14 @@ func (c *consortium) claimRemovalInVain(contract common.Address) {
 	c.signedBy(m, "D")
 	c.commit(c.all()...)
 }
+
+// The call names the noticed contract as its sender, and the callee looks at its caller. Nobody cheats.
+func TestCallFromANoticedContractIsRefused(t *testing.T) {
+	t.Parallel()
+	c, _, _, d := finalBoxes(t)
+	_, reader := c.private(d, 0, nil, creationOf(vm.CALLER, vm.EXTCODESIZE, vm.PUSH0, vm.MSTORE, vm.PUSH1, 32, vm.PUSH0, vm.RETURN), "A")
+	c.commit(c.all()...)
+	change := c.removedFrom(c.contracts[1])
+	block := c.commit(c.all()...)
+	c.wantKeptThroughApproval(change, fmt.Sprintf(`[{"from":"%v","to":"%v"},"0x%x"]`, c.contracts[1], reader, block))
+}

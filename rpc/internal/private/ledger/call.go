@@ -29,6 +29,7 @@ func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint6
 	if t.Message || t.To == nil && wire.DecodeProposal(t.Data, nil) != nil {
 		return &wire.Result{GasUsed: params.TxGas}, nil
 	}
+	began := r.presentWaits()
 	state, done, err := r.At(block)
 	if err != nil {
 		return nil, err
@@ -54,7 +55,7 @@ func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint6
 		return nil, err
 	}
 	result := &wire.Result{GasUsed: ran.UsedGas}
-	if err := r.judgeReads(guard, block); err != nil {
+	if err := r.judgeReads(guard, block, began); err != nil {
 		return nil, err
 	}
 	if result.Err = r.manager.ErrorWithNames(cmp.Or(guard.Conflict(), guard.Refusal)); result.Err == nil {
@@ -63,47 +64,74 @@ func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint6
 	return result, nil
 }
 
+// waits is what a node waits for at one moment. A call has the state of its start, so it is refused even if a wait ends while it runs.
+type waits struct {
+	holds    holds
+	changing waitingChanges
+	notices  []statedb.Notice
+}
+
+func (r *Reader) presentWaits() waits {
+	notices := r.Registry.NoticesFor(r.manager.LastIdentity())
+	r.lock.RLock()
+	defer r.lock.RUnlock()
+	return waits{r.holds, r.changing, notices}
+}
+
 // judgeReads applies the gate to the contracts that a call has used, which are known only afterwards.
-func (r *Reader) judgeReads(g *evm.Overlay, block uint64) error {
-	doubt := r.judgeWider(g.View.Tx.Parties, block)
+func (r *Reader) judgeReads(g *evm.Overlay, block uint64, began waits) error {
+	t := g.View.Tx
+	doubt := r.judgeWider(t.Parties, block, began.holds)
 	var used []common.Address
 	for address, contract := range g.View.Visible {
-		if contract != nil {
-			used = append(used, address)
-		} else if change, isWaiting := r.changeFor(address, block, g.View.Tx.Parties); isWaiting {
-			return r.agreement.ErrHeld(change)
-		} else if doubt != nil && !g.View.Tx.IsTrial && g.MayHideContract(address) {
+		for _, change := range began.changing {
+			mayAlter := wire.IsSubset(t.Parties, change.After)
+			if contract != nil {
+				mayAlter = change.MayReplace(r.Registry.Standing(contract.Parties).Parties)
+			}
+			if mayAlter && change.Covers(block) && change.Names(address) {
+				return r.agreement.ErrHeld(change)
+			}
+		}
+		switch {
+		case contract == nil && doubt != nil && !t.IsTrial && g.MayHideContract(address):
 			return doubt
+		case contract != nil && began.holds[contract.Parties].Covers(block):
+			return r.agreement.ErrHeld(began.holds[contract.Parties])
+		case contract != nil:
+			used = append(used, address)
 		}
 	}
-	return cmp.Or(r.agreement.Judge(block, Scope{Addresses: used, ReadsState: true}), r.judgeNoticedReads(g.View.Tx, g.View.Visible, block))
+	return cmp.Or(r.agreement.Judge(block, Scope{Addresses: used, ReadsState: true}), r.judgeNoticedReads(g, block, began.notices))
 }
 
 // judgeNoticedReads is checkNotices for a call. A node that is removed keeps the contract's state, so it answers a call at the plain
 // URL that looks at nothing else.
-func (r *Reader) judgeNoticedReads(t *wire.Transaction, visible map[common.Address]*statedb.Account, block uint64) (err error) {
+func (r *Reader) judgeNoticedReads(g *evm.Overlay, block uint64, notices []statedb.Notice) error {
+	t := g.View.Tx
 	looksFurther := t.GroupChain || t.To == nil
-	for address := range visible {
-		looksFurther = looksFurther || address != *t.To && address != t.From
+	for address, contract := range g.View.Visible {
+		looksFurther = looksFurther || address != *t.To && (address != t.From || contract != nil)
 	}
-	if !looksFurther {
+	if len(notices) == 0 || !looksFurther {
 		return nil
 	}
-	for address, contract := range visible {
+	err := r.agreement.judgeNotices(notices, block, MovingChainID(t.Parties...))
+	for address, contract := range g.View.Visible {
 		if contract != nil && err == nil {
-			err = r.agreement.judgeNotices(block, MovingContract(address, r.Registry.Standing(contract.Parties).Parties))
+			err = r.agreement.judgeNotices(notices, block, MovingContract(address, r.Registry.Standing(contract.Parties).Parties))
 		}
 	}
-	return cmp.Or(err, r.agreement.judgeNotices(block, MovingChainID(t.Parties...)))
+	return err
 }
 
 // judgeWider refuses if a group that has at least some parties is held or stopped. It may then have contracts that this node lacks.
-func (r *Reader) judgeWider(parties []string, block uint64) error {
-	r.lock.RLock()
-	defer r.lock.RUnlock()
-	if wider, isHeld := r.holds.First(block, parties); isHeld {
+func (r *Reader) judgeWider(parties []string, block uint64, held holds) error {
+	if wider, isHeld := held.First(block, parties); isHeld {
 		return r.agreement.ErrHeld(wider)
 	}
+	r.lock.RLock()
+	defer r.lock.RUnlock()
 	if len(r.differing) == 0 {
 		return nil
 	}
@@ -112,18 +140,6 @@ func (r *Reader) judgeWider(parties []string, block uint64) error {
 		return r.judgeServed(wider...)
 	}
 	return nil
-}
-
-// changeFor returns a waiting change that may give some parties a contract at an address.
-func (l *Ledger) changeFor(a common.Address, block uint64, parties []string) (FirstWait, bool) {
-	l.lock.RLock()
-	defer l.lock.RUnlock()
-	for _, change := range l.changing {
-		if change.Covers(block) && change.Names(a) && wire.IsSubset(parties, change.After) {
-			return change, true
-		}
-	}
-	return FirstWait{}, false
 }
 
 // Trace runs the private transactions of a block again, with the tracers that are given by their markers' hashes. A tracer

@@ -63,10 +63,10 @@ func (r *Reader) Groups(ctx context.Context, block uint64) (groups []*statedb.Gr
 // GroupWithChainID returns the group that has a chain id after a block. It fails unless this node is a party.
 func (r *Reader) GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
 	g, err := r.anyGroupWith(ctx, chainID, block)
-	if err == nil {
-		err = r.agreement.judgeNotices(block, MovingChainID(g.Parties...))
-	}
 	identity := r.manager.LastIdentity()
+	if err == nil {
+		err = r.agreement.judgeNotices(r.Registry.NoticesFor(identity), block, MovingChainID(g.Parties...))
+	}
 	if err != nil || !r.CurrentHolds()[wire.PartiesHash(g.Parties)].Covers(block) && len(identity.Departed(g.Parties)) == 0 {
 		return g, err
 	}

@@ -19,7 +19,7 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 	if err := a.judgeLedger(block, scope); err != nil || scope.Change == nil {
 		return err
 	}
-	return a.judgeNotices(block, scope.Change)
+	return a.judgeNotices(a.Registry.NoticesFor(a.manager.LastIdentity()), block, scope.Change)
 }
 
 func (a *Agreement) judgeLedger(block uint64, scope Scope) error {

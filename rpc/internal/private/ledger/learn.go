@@ -24,6 +24,11 @@ func (x *Executor) learn(ctx context.Context, b *statedb.Fetched) error {
 			continue
 		}
 		x.resumeFrom = 1
+		if kind := d.Content().Kind; kind == wire.Acceptance || kind == wire.Objection {
+			if err := x.undoForAnswer(d); err != nil { // first, as the gate lets the old state through once the notice has its answer
+				return evm.Fatal{Cause: err}
+			}
+		}
 		// Undo before the decision is stored: a process that is killed between the two does both again.
 		counted := x.Registry.Add(d)
 		err := cmp.Or(x.reopenVoided(counted), x.undoConflicts(counted))
@@ -59,8 +64,6 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 		return errors.Join(err, x.Store.SaveList(&statedb.MarkerList{Group: group, Block: content.Block, Markers: own.Markers}), x.undoFor(d, first))
 	case content.Kind == wire.VoidVote && d.IsOwn() && !x.Registry.IsRepeated(d) && !x.waitsForVote(d):
 		return x.undoFor(d, content.Span.First.Block())
-	case content.Kind == wire.Acceptance, content.Kind == wire.Objection:
-		return x.undoForAnswer(d)
 	}
 	return nil
 }

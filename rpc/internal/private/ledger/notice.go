@@ -107,8 +107,8 @@ func (r *blockRun) followsNotice(change *statedb.Handover, at wire.Position) (bo
 
 // judgeNotices refuses an answer that would be another if the operator approved a notice. It asks the transaction manager, so the
 // caller holds no lock.
-func (a *Agreement) judgeNotices(block uint64, changes *ChangeFilter) error {
-	for _, n := range a.Registry.NoticesFor(a.manager.LastIdentity()) {
+func (a *Agreement) judgeNotices(notices []statedb.Notice, block uint64, changes *ChangeFilter) error {
+	for _, n := range notices {
 		if !n.IsOpenFor(changes.parties) || n.At.Block() > block {
 			continue
 		}
