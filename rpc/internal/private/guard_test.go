@@ -11,6 +11,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // The guard stops a group whose results differ from those that the node has served.
@@ -165,5 +166,43 @@ func TestGuardWatchesALateResultAfterAKill(t *testing.T) {
 	if len(a.Status().Incidents) == 0 {
 		value, _ := a.Storage(c.contracts[1], common.Hash{}, a.Block())
 		t.Error("no alarm; the value was 80, and is", value.Big())
+	}
+}
+
+// A loses a payload of the group with D that it has served, and voids it. Its own group has a later result, which stays.
+func TestGuardWatchesSmallerGroupsAfterAVoid(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	c.edit("D", func(m *fakeManager) { m.isCutOff = true })
+	_, contract := c.private(d, 0, nil, box, "A")
+	_, own := c.private(a, 2, nil, box)
+	c.commit(c.all()...)
+	var before map[string]*tm.Payload
+	c.edit("A", func(m *fakeManager) { before = maps.Clone(m.payloads) })
+	lost := c.taggedWrite(d, ad, contract, wire.Without(ad, "D"))
+	c.commit(c.all()...)
+	c.deliver("D", "A")
+	c.untilFree(a)
+	c.wantReceipt(lost, "", a)
+	c.takeAway("D")
+	c.edit("D", hasLeft, a)
+	c.edit("A", func(m *fakeManager) { m.payloads = before })
+	kept := c.set(a, 2, own, 0, 5)
+	at := wire.PositionOf(c.commit(a), 0)
+	c.wantReceipt(kept, "", a)
+
+	a = c.rebuild("A")
+	c.commit(a)
+	group := wire.PartiesHash([]string{"A"})
+	if isWatched, _ := a.Journal.HasServed(group, at); !isWatched {
+		t.Fatal("setup")
+	}
+	c.void(a)
+	c.untilFree(a)
+	c.commit(a)
+	c.wantReceipt(lost, "voted", a)
+	c.wantReceipt(kept, "", a)
+	if isWatched, err := a.Journal.HasServed(group, at); !isWatched || err != nil {
+		t.Errorf("A serves a result that its journal lacks, so the guard would accept any other; error %v", err)
 	}
 }

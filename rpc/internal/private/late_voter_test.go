@@ -247,3 +247,44 @@ func TestReturnedPartyJoinsTheLongerOfTwoVotes(t *testing.T) {
 	c.void(b)
 	c.untilFree(b)
 }
+
+// B is denied. D refuses A's vote, withholds again and pays, so A denies D and votes again. D ends the first vote just before the
+// second lands. B lacks the first payload, so it can join.
+func TestReturnedPartyAgreesAfterTwoWideVotes(t *testing.T) {
+	t.Parallel()
+	for _, endsFirst := range []bool{false, true} {
+		t.Run(fmt.Sprint("D ends the first vote: ", endsFirst), func(t *testing.T) {
+			t.Parallel()
+			c, a, b, d := finalBoxes(t)
+			c.holdByMarker(abd)
+			c.commit(c.all()...)
+			c.edit("B", hasLeft, a)
+			first, _ := a.Offer(wire.PartiesHash(abd))
+			c.void(a)
+			c.edit("B", isAllowed) // only A denies it
+			c.holdByMarker(abd)
+			paid := c.taggedWrite(d, abd, c.contracts[1], wire.Without(abd, "D"))
+			c.commit(a, b)
+			c.takeAway("D")
+			c.edit("B", hasLeft)
+			c.edit("D", hasLeft, a)
+			land := c.voteInPool(a)
+			if endsFirst {
+				c.castByD(*first.Motion, 100)
+			}
+			land()
+			c.untilFree(a)
+			c.edit("B", isAllowed, a, b)
+			c.commit(a, b)
+			c.void(b)
+			c.until("B is free", func() bool { return len(b.CurrentHolds()) == 0 })
+			c.commit(a, b)
+			public, _ := c.chain.Client().TransactionReceipt(t.Context(), paid)
+			block := public.BlockNumber.Uint64()
+			atA, _ := a.Receipt(paid, block)
+			if atB, _ := b.Receipt(paid, block); atA.Status != atB.Status {
+				t.Errorf("the payment has status %d at A, and %d at B", atA.Status, atB.Status)
+			}
+		})
+	}
+}

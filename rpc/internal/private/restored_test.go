@@ -119,3 +119,52 @@ func TestGuardWatchesALateResultAfterARestore(t *testing.T) {
 		})
 	}
 }
+
+// A's wide vote is slow, D ends A's narrow one, and two later votes of A overtake the wide one. The network is restored and loses
+// those two, while A's state is newer than the chain. D pays, and then publishes the wide vote.
+func TestOvertakenVoteStaysDeadAfterARestore(t *testing.T) {
+	t.Parallel()
+	for _, later := range []int{1, 2} {
+		t.Run(fmt.Sprint("later votes: ", later), func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			group := wire.PartiesHash(ad)
+			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
+			_, contract := c.private(d, 0, nil, box, "A")
+			c.commit(c.all()...)
+			c.holdByMarker(ad)
+			c.commit(c.all()...)
+			narrow, _ := a.Offer(group)
+			c.void(a)
+			c.edit("D", hasLeft, a)
+			landWide := c.voteInPool(a)
+			c.edit("D", isAllowed, a)
+			c.castByD(*narrow.Motion, 100)
+			c.untilFree(a)
+			saved := c.commit(c.all()...)
+			for range 20 {
+				c.commit()
+			}
+			for i := range later {
+				c.holdByMarker(ad)
+				c.commit(c.all()...)
+				offer, _ := a.Offer(group)
+				c.void(a)
+				c.castByD(*offer.Motion, uint64(101+i))
+				c.untilFree(a)
+			}
+
+			c.goBack(saved)
+			a, d = c.nodes["A"], c.nodes["D"]
+			c.commit(a, d)
+			paid := c.taggedWrite(d, ad, contract, wire.Without(ad, "D"))
+			c.deliver("D", "A")
+			c.untilFree(a)
+			c.commit(a)
+			c.wantReceipt(paid, "", a)
+			c.takeAway("D")
+			landWide()
+			c.wantStoredStatus(a, paid, 1)
+		})
+	}
+}

@@ -53,7 +53,7 @@ func TestLongerVoteStillVoidsAfterARebuild(t *testing.T) {
 			c.commit(c.all()...)
 			withhold := func() common.Hash {
 				defer c.commit(c.all()...)
-				return c.keptWrite(d, "D", ad, contract)
+				return c.taggedWrite(d, ad, contract, nil)
 			}
 			withhold()
 			short, _ := a.Offer(group)
@@ -104,7 +104,7 @@ func TestPartyWithANewKeyVotesFirst(t *testing.T) {
 	n.commit(a, b, d)
 	group := wire.PartiesHash(abd)
 	n.edit("D", func(m *fakeManager) { m.isCutOff = true })
-	marker := n.keptWrite(d, "D", abd, contract)
+	marker := n.taggedWrite(d, abd, contract, nil)
 	n.commit(a, b)
 	stop()
 	x := n.rotate("A", "N", b, d)
@@ -168,13 +168,18 @@ func TestWithdrawalDoesNotSilenceTheGuard(t *testing.T) {
 	}
 }
 
-// keptWrite has a party publish the marker of a correct write, and keep its payload.
-func (n *network) keptWrite(x *Node, party string, parties []string, contract common.Address) common.Hash {
-	call := &wire.Transaction{Version: wire.Version4, From: n.account(1), Gas: 1e6, Parties: parties, To: &contract, Data: write(0, 80+n.nonces[n.account(1)])}
+// taggedWrite has a node publish the marker of a correct write without any check, and give its payload to some parties.
+func (n *network) taggedWrite(x *Node, parties []string, contract common.Address, recipients []string) common.Hash {
+	n.Helper()
+	from := n.account(1)
+	call := &wire.Transaction{Version: wire.Version4, From: from, Gas: 1e6, Parties: parties, To: &contract, Data: write(0, x.Block()<<16+n.nonces[from])}
 	text, _ := call.Encode()
-	hash, _ := x.Manager.Send(n.Context(), text, party, nil, true)
+	hash, err := x.Manager.Send(n.Context(), text, x.Manager.LastIdentity().Keys[0], recipients, true)
+	if err != nil {
+		n.Fatal(err)
+	}
 	secret := x.Ledger.Registry.Standing(wire.PartiesHash(parties)).Key
-	return n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, call.From, n.nonces[call.From]))).Hash()
+	return n.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, from, n.nonces[from]))).Hash()
 }
 
 // A votes, gets the first payload and withdraws. The network is then restored, and loses both records. A's state is newer than the chain.
@@ -240,7 +245,7 @@ func TestWithdrawalCountsAfterAnotherNewKey(t *testing.T) {
 			n.commit(x, b)
 			_, contract := n.private(x, 0, nil, box, "B")
 			n.commit(x, b)
-			paid := n.keptWrite(b, "B", ab, contract)
+			paid := n.taggedWrite(b, ab, contract, nil)
 			n.commit(x, b)
 			stopB()
 			rotate := func(next string, former ...string) {
@@ -294,7 +299,7 @@ func TestRetiredKeyLeavesNoOpenVote(t *testing.T) {
 			x := n.node("N", store)
 			stop := n.start(x)
 			n.until("the key is retired", func() bool { n.commit(x, b); return x.Ledger.Registry.AreRetired([]string{"A"}) })
-			paid := n.keptWrite(b, "B", ab, contract)
+			paid := n.taggedWrite(b, ab, contract, nil)
 			n.deliver("B", "N")
 			n.untilFree(x)
 			n.wantReceipt(paid, "", x)

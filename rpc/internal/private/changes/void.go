@@ -77,6 +77,9 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 		return nil, err
 	}
 	chosen, err := choose(offers)
+	for _, offer := range chosen {
+		chosen = append(chosen, offer.further...)
+	}
 	own := k.manager.LastIdentity().Keys
 	for _, offer := range chosen {
 		group, vote := wire.PartiesHash(offer.Parties), &offer.Decision
@@ -99,8 +102,9 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 			promised.Span = wire.Span{First: min(vote.Span.First, before.First), Last: max(vote.Span.Last, before.Last)}
 			promised.IsWide = before.IsWide && offer.IsWide
 		}
+		vote.SetVotedFrom(promised.Span.First)
 		if vote.Number = promised.Number; !approves {
-			vote.Withdraw(promised.Span.First)
+			vote.Span = wire.Span{}
 		}
 		if err := statedb.Save(k.Journal.Db, statedb.Key(statedb.PromiseKey, group[:]), promised, pebble.Sync); err != nil {
 			return votes, err

@@ -231,13 +231,7 @@ func (x *Executor) forgetServed(after uint64) error {
 	}
 	batch := x.Journal.Db.NewBatch()
 	defer batch.Close()
-	reopened, err := x.Journal.Reopen(batch, 0, func(each statedb.ServedGroup) bool { return each.WrittenAt > after })
-	if reopened > 0 { // the journal must get them again before they are served
-		x.lock.Lock()
-		x.checked = min(x.checked, reopened-1)
-		err = errors.Join(err, x.saveChecked(pebble.Sync))
-		x.lock.Unlock()
-	}
+	err := x.reopen(batch, 0, func(each statedb.ServedGroup) bool { return each.WrittenAt > after })
 	batch.DeleteRange(statedb.Key(statedb.ServedBlockKey, wire.Number(after+1)), statedb.UpperBound(statedb.Key(statedb.ServedBlockKey)), nil)
 	if err = errors.Join(err, statedb.Save(batch, statedb.Key(statedb.LastServedKey), statedb.Head{Number: after}, nil)); err == nil {
 		err = batch.Commit(pebble.Sync)
@@ -248,6 +242,18 @@ func (x *Executor) forgetServed(after uint64) error {
 		x.lastServed = statedb.Head{Number: after}
 	}
 	return x.Journal.Blame(err)
+}
+
+// reopen has a batch of the journal forget some results. The gate serves them only when they have been checked, and so recorded, again.
+func (x *Executor) reopen(batch *pebble.Batch, from uint64, isForgotten func(statedb.ServedGroup) bool) error {
+	first, err := x.Journal.Reopen(batch, from, isForgotten)
+	if first == 0 || err != nil {
+		return err
+	}
+	x.lock.Lock()
+	defer x.lock.Unlock()
+	x.checked = min(x.checked, first-1)
+	return x.saveChecked(pebble.Sync)
 }
 
 // reopenVoided lets results change if a vote has ended that this node's operator has cast against a step that the node had served.
@@ -261,7 +267,7 @@ func (x *Executor) reopenVoided(d *wire.Decided) error {
 	}
 	batch := x.Journal.Db.NewBatch()
 	defer batch.Close()
-	_, err = x.Journal.Reopen(batch, promised.Served.Block(), func(each statedb.ServedGroup) bool {
+	err = x.reopen(batch, promised.Served.Block(), func(each statedb.ServedGroup) bool {
 		return wire.IsSubset(x.Registry.Standing(each.Group).Parties, d.Motion.Parties)
 	})
 	if promised.Served = 0; err == nil {

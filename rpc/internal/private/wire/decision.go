@@ -109,17 +109,13 @@ func (d *Decision) SetAnchor(a Anchor) {
 	}
 }
 
-// VotedFrom returns the first step of a vote, or of the votes that a withdrawal takes back. A withdrawal has the empty span, so it
-// has that step in a field that votes have no other use for. It is 0 in those of earlier releases.
+// VotedFrom returns the first step of a vote and of those that it replaces or withdraws, which may never have reached the chain. It
+// is in a field that votes have no other use for. The votes of earlier releases have only their own span.
 func (d *Decision) VotedFrom() Position {
-	return cmp.Or(d.Span.First, Position(binary.BigEndian.Uint64(d.Proposal[:])))
+	return cmp.Or(Position(binary.BigEndian.Uint64(d.Proposal[:])), d.Span.First)
 }
 
-// Withdraw turns a vote into the withdrawal of those from a step on.
-func (d *Decision) Withdraw(from Position) {
-	d.Span = Span{}
-	copy(d.Proposal[:], from.Bytes())
-}
+func (d *Decision) SetVotedFrom(first Position) { copy(d.Proposal[:], first.Bytes()) }
 
 func (m *Motion) SetFlag(flag byte, parties []string) {
 	for i, party := range m.Parties {
