@@ -2,6 +2,7 @@ package private
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"testing"
@@ -165,6 +166,50 @@ func TestOvertakenVoteStaysDeadAfterARestore(t *testing.T) {
 			c.takeAway("D")
 			landWide()
 			c.wantStoredStatus(a, paid, 1)
+		})
+	}
+}
+
+// D ends A's vote with a record that names a false first step. The network is restored and loses only that record. D pays, and then
+// delivers the first payload.
+func TestFalseFirstStepOfALostVote(t *testing.T) {
+	t.Parallel()
+	for _, lies := range []bool{false, true} {
+		t.Run(fmt.Sprint("D lies: ", lies), func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			group := wire.PartiesHash(ad)
+			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
+			_, contract := c.private(d, 0, nil, box, "A")
+			c.commit(c.all()...)
+			withheld := c.taggedWrite(d, ad, contract, nil)
+			c.commit(c.all()...)
+			offer, _ := a.Offer(group)
+			c.void(a)
+			saved := c.commit(c.all()...)
+			if lies {
+				offer.Decision.SetVotedFrom(math.MaxUint64)
+			}
+			c.castByD(*offer.Motion, 100)
+			c.untilFree(a)
+
+			c.goBack(saved)
+			a = c.nodes["A"]
+			c.commit(a)
+			c.commit(a)
+			served, _ := a.servedReceipt(withheld)
+			if served != nil {
+				t.Errorf("no vote has ended on the restored chain, and A serves status %d: %s", served.Status, served.Reason)
+			}
+			c.deliver("D", "A")
+			c.until("A has run the payload", func() bool {
+				c.commit(a)
+				public, _ := c.chain.Client().TransactionReceipt(t.Context(), withheld)
+				r, _ := a.Receipt(withheld, public.BlockNumber.Uint64())
+				return r != nil && r.Status == 1
+			})
+			c.commit(a)
+			c.wantNoAlarm(a)
 		})
 	}
 }

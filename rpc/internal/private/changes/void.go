@@ -77,9 +77,6 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 		return nil, err
 	}
 	chosen, err := choose(offers)
-	for _, offer := range chosen {
-		chosen = append(chosen, offer.further...)
-	}
 	own := k.manager.LastIdentity().Keys
 	for _, offer := range chosen {
 		group, vote := wire.PartiesHash(offer.Parties), &offer.Decision

@@ -17,13 +17,12 @@ const maxVoided = 10_000
 // A voidOffer is the vote that would end a group's hold.
 type voidOffer struct {
 	*wire.Motion
-	ID      common.Hash
-	Count   int
-	IsWide  bool
-	first   statedb.Waiting
-	absent  []string     // the parties that are no members now
-	joins   bool         // a vote that has ended for the other parties
-	further []*voidOffer // join the other wide votes from the same step, as each may have voided what the others have not
+	ID     common.Hash
+	Count  int
+	IsWide bool
+	first  statedb.Waiting
+	absent []string // the parties that are no members now
+	joins  bool     // a vote that has ended for the other parties
 }
 
 // offers returns the offers of all groups that have one.
@@ -55,6 +54,7 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	if err := errors.Join(narrowErr, wideErr); offer == nil || err != nil {
 		return nil, err
 	}
+	offer.Decision.SetAnchor(wire.Anchor{1}) // PublishAlone sets the true one
 	subject := offer.Decision.Subject()
 	offer.ID, offer.absent = crypto.Keccak256Hash(group[:], subject.First.Bytes(), subject.Last.Bytes()), absent
 	return offer, nil
@@ -67,11 +67,11 @@ func (k *Keeper) narrowOffer(parties, absent []string, head uint64) (*voidOffer,
 		return nil, err
 	}
 	offer := &voidOffer{first: first}
-	if ended := k.votesToJoin(parties, absent, first.At, false); ended != nil { // this node may have payloads that the others lacked
-		_, longer, err := k.firstRun(parties, ended[0].Decision.Span.Last)
+	if ended := k.voteToJoin(parties, absent, first.At, false); ended != nil { // this node may have payloads that the others lacked
+		_, longer, err := k.firstRun(parties, ended.Decision.Span.Last)
 		if err != nil {
 			return nil, err
-		} else if last := slices.Index(longer, ended[0].Decision.Span.Last); last >= 0 && longer[0] == first.At {
+		} else if last := slices.Index(longer, ended.Decision.Span.Last); last >= 0 && longer[0] == first.At {
 			run, offer.joins = longer[:last+1], true
 		}
 	}
@@ -130,42 +130,30 @@ func (k *Keeper) wideOffer(parties, absent []string, head uint64, joinsNarrow bo
 	if span.First == 0 || err != nil {
 		return nil, err
 	}
-	withFlags := func(flags []byte) *voidOffer {
-		each := *offer
-		each.Motion = k.chain.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: max(head, span.First.Block()), Span: span}, parties, absent)
-		if each.SetFlag(wire.FlagExpelled, absent); flags != nil {
-			each.Decision.Flags, each.joins = flags, true
-		}
-		if len(each.Voters()) == 0 { // see wire.Subject
-			each.Decision.Span.Last, each.Count = wire.PositionOf(each.Decision.Block, wire.LastStep), each.Count+passed
-		}
-		each.Decision.SetAnchor(wire.Anchor{1}) // PublishAlone sets the true one
-		return &each
-	}
-	var joined []*voidOffer
-	for _, ended := range k.votesToJoin(parties, absent, span.First, true) {
-		joined = append(joined, withFlags(ended.Decision.Flags))
-	}
-	if joined != nil {
-		joined[0].further = joined[1:]
-		return joined[0], nil
+	offer.Motion = k.chain.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: max(head, span.First.Block()), Span: span}, parties, absent)
+	offer.SetFlag(wire.FlagExpelled, absent)
+	if ended := k.voteToJoin(parties, absent, span.First, true); ended != nil {
+		offer.Decision.Flags, offer.joins = ended.Decision.Flags, true
 	} else if needsNarrow || len(absent) == 0 || len(k.manager.LastIdentity().Outdated(parties, wire.Version5)) > 0 {
 		return nil, nil
 	}
-	return withFlags(nil), nil
+	if len(offer.Voters()) == 0 { // see wire.Subject
+		offer.Decision.Span.Last, offer.Count = wire.PositionOf(offer.Decision.Block, wire.LastStep), offer.Count+passed
+	}
+	return offer, nil
 }
 
-// votesToJoin returns the votes from a position on that all other members have ended while this node was denied. They are no longer
-// asked, so it has to join those. If a cheat is the only other member, it can end any number, so the list has a limit.
-func (k *Keeper) votesToJoin(parties, absent []string, first wire.Position, isWide bool) (found []*wire.Motion) {
+// voteToJoin returns a vote from a position on that all other members have ended while this node was denied. They are no longer
+// asked, so it has to join that one.
+func (k *Keeper) voteToJoin(parties, absent []string, first wire.Position, isWide bool) *wire.Motion {
 	others := wire.Without(parties, slices.Concat(absent, k.manager.LastIdentity().Keys)...)
 	_, ended := k.Registry.VotesFrom(wire.PartiesHash(parties), first)
 	for _, m := range ended {
-		if m.Decision.IsWide() == isWide && len(others) > 0 && wire.IsSubset(others, k.Registry.Approvers(m)) && len(found) < len(parties) {
-			found = append(found, m)
+		if m.Decision.IsWide() == isWide && len(others) > 0 && wire.IsSubset(others, k.Registry.Approvers(m)) {
+			return m
 		}
 	}
-	return found
+	return nil
 }
 
 // castWith returns the offers that one approval casts: this one, and the others that end the holds of a party which is no member.
