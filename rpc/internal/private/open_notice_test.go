@@ -13,6 +13,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // removedFrom is removedWhileDenied for any contract of A, B and D. The chain id stays with the group.
@@ -237,4 +238,89 @@ func TestCallFromANoticedContractIsRefused(t *testing.T) {
 	change := c.removedFrom(c.contracts[1])
 	block := c.commit(c.all()...)
 	c.wantKeptThroughApproval(change, fmt.Sprintf(`[{"from":"%v","to":"%v"},"0x%x"]`, c.contracts[1], reader, block))
+}
+
+// deliverToPresentKey is deliver without the payloads for a party's former keys.
+func (c *consortium) deliverToPresentKey(party string, senders ...string) {
+	var former []string
+	c.edit(party, func(m *fakeManager) { former, m.former = m.former, nil })
+	for _, sender := range senders {
+		c.deliver(sender, party)
+	}
+	c.edit(party, func(m *fakeManager) { m.former = former }, c.nodes[party])
+}
+
+// As TestGroupURLRefusesWhileANoticeTakesItsChainID, on a node that has had the group's chain id with a former key too. Nobody cheats.
+func TestGroupURLOfAReturnedKeyRefusesWhileANoticeTakesItsChainID(t *testing.T) {
+	t.Parallel()
+	for _, asksBefore := range []bool{false, true} {
+		t.Run(fmt.Sprint("the URL was used before the return: ", asksBefore), func(t *testing.T) {
+			t.Parallel()
+			c, g, contract, _, _ := returnWithANewKey(t, "N", asksBefore)
+			a, b, n := c.nodes["A"], c.nodes["B"], c.nodes["N"]
+			c.edit("N", hasLeft, a, b)
+			c.change(map[string]*Node{"A": a, "B": b}, "A", removing("N", contract))
+			c.edit("N", func(m *fakeManager) { m.hasLeft = false }, a, b, n)
+			c.commit(n)
+			c.deliverToPresentKey("N", "A", "B")
+			if err := n.CheckNoNotice(t.Context(), []string{"A", "B", "N"}); err == nil || c.groupAt(a, ab).Path() != g.Path() {
+				t.Fatal("the scene is wrong")
+			}
+			signed, _ := c.signWith(g.ChainID, g.FirstNonce+2, &contract, []byte{7})
+			c.relay(a, signed, ab)
+			block := c.commit(c.all()...)
+			for _, q := range questionsAboutGroup(c, block) {
+				c.wantAnswerOfA("N", g.Path(), q[0], q[1], q[2])
+			}
+		})
+	}
+}
+
+// A contract of A, B, C and D loses C, whose key has left, and then D. C's node returns with the key N. D, who is no party of the
+// group of A, B and N, then sends a false notice for the first group.
+func TestRemovedPartyCannotCloseTheURLOfAReturnedKeyWithANotice(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "D", "N").upgrade(), 0)
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	c.takeAway("N")
+	_, contract := c.private(a, 0, nil, box, allParties...)
+	c.commit(c.all()...)
+	path := c.groupAt(a, allParties).Path()
+	c.takeAway("C")
+	c.edit("C", hasLeft, a, b, d)
+	c.change(c.nodes, "A", removing("C", contract))
+	c.edit("D", hasLeft, a, b)
+	c.change(map[string]*Node{"A": a, "B": b}, "A", removing("D", contract))
+	c.continueCAs("N")
+	n := c.nodes["N"]
+	OpenPort(t, n, c.geth, path)("eth_blockNumber", "[]")
+	c.change(map[string]*Node{"A": a, "B": b, "N": n}, "A", adding("N", contract))
+	c.set(a, 0, contract, 0, 42, "A", "B", "N")
+	c.edit("D", func(m *fakeManager) { m.hasLeft = false }, a, b, d, n)
+	c.commit(c.all()...)
+	questions := [][2]string{{"eth_blockNumber", "[]"}, {"eth_call", fmt.Sprintf(`[{"to":"%v"},"latest"]`, contract)}}
+	for _, q := range questions {
+		if answer := OpenPort(t, n, c.geth, path)(q[0], q[1]); !answer.Get("result").Exists() || c.groupAt(n, []string{"A", "B", "N"}).Path() != path {
+			t.Fatal("the scene is wrong:", answer.Raw)
+		}
+	}
+
+	p := &wire.Proposal{Contracts: []common.Address{common.MaxAddress}, Before: allParties, IsTagged: true, Group: wire.PartiesHash(allParties)}
+	for _, party := range abc {
+		p.Leave = append(p.Leave, wire.Departure{Party: party, Absent: true})
+	}
+	c.edit("D", func(m *fakeManager) { m.payloads = map[string]*tm.Payload{} }) // so that N gets no text but that of the false notice
+	name, _ := statedb.Attach(c.Context(), d.Manager, allParties, p.Encode())
+	m := removal(d, allParties, abc, []string{"D"}, name)
+	m.Decision.Change = wire.DecodeProposal(p.Encode(), nil).ID(m.Decision.Proposal)
+	c.signedBy(m, "D")
+	c.deliver("D", "N")
+	c.commit(c.all()...)
+	for _, party := range []string{"A", "N"} {
+		for _, q := range questions {
+			if answer := OpenPort(t, c.nodes[party], c.geth, path)(q[0], q[1]); !answer.Get("result").Exists() {
+				t.Errorf("%s at %s: %s", q[0], party, answer.Raw)
+			}
+		}
+	}
 }

@@ -87,7 +87,8 @@ func (r *Reader) judgeReads(g *evm.Overlay, block uint64, began waits) error {
 		for _, change := range began.changing {
 			mayAlter := wire.IsSubset(t.Parties, change.After)
 			if contract != nil {
-				mayAlter = change.MayReplace(r.Registry.Standing(contract.Parties).Parties)
+				parties := r.Registry.Standing(contract.Parties).Parties // nil for a contract that this node has left
+				mayAlter = parties == nil || change.MayReplace(parties)
 			}
 			if mayAlter && change.Covers(block) && change.Names(address) {
 				return r.agreement.ErrHeld(change)

@@ -62,11 +62,17 @@ func (r *Reader) Groups(ctx context.Context, block uint64) (groups []*statedb.Gr
 
 // GroupWithChainID returns the group that has a chain id after a block. It fails unless this node is a party.
 func (r *Reader) GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
+	notices := r.Registry.NoticesFor(r.manager.LastIdentity()) // before the group, as an approval may change that meanwhile
+	g, err := r.holderOf(ctx, chainID, block)
+	if err != nil {
+		return nil, err
+	}
+	return g, r.agreement.judgeNotices(notices, block, MovingChainID(g.Parties...))
+}
+
+func (r *Reader) holderOf(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
 	g, err := r.anyGroupWith(ctx, chainID, block)
 	identity := r.manager.LastIdentity()
-	if err == nil {
-		err = r.agreement.judgeNotices(r.Registry.NoticesFor(identity), block, MovingChainID(g.Parties...))
-	}
 	if err != nil || !r.CurrentHolds()[wire.PartiesHash(g.Parties)].Covers(block) && len(identity.Departed(g.Parties)) == 0 {
 		return g, err
 	}
