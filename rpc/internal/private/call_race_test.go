@@ -59,7 +59,7 @@ func TestCallThatRunsWhileANoticeIsApprovedHasNoOldState(t *testing.T) {
 	c, _, _, d := finalBoxes(t)
 	_, reader := c.private(d, 0, nil, sizeReader, "A")
 	c.commit(c.all()...)
-	change, data := c.removedFrom(c.contracts[1]), common.BytesToHash(c.contracts[1][:]).Bytes()
+	change, data := c.removedFrom(c.contracts[1], false), common.BytesToHash(c.contracts[1][:]).Bytes()
 	block := c.commit(c.all()...)
 	first := c.callDuring(d, reader, data, block, func() {
 		c.answer(d, change, true)

@@ -39,9 +39,15 @@ func (n *network) answer(x *Node, address common.Address, accepts bool) {
 // removedWhileDenied has A and B remove D from its contract and its chain id, and lets D return.
 func (c *consortium) removedWhileDenied() (change common.Address) {
 	c.Helper()
+	return c.removedFrom(c.contracts[1], true)
+}
+
+// removedFrom has A and B remove D from a contract while it is denied, and lets D return.
+func (c *consortium) removedFrom(contract common.Address, takesChainID bool) (change common.Address) {
+	c.Helper()
 	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
-	request, keeps := removing("D", c.contracts[1]), true
-	request.KeepChainID = &keeps
+	request := removing("D", contract)
+	request.KeepChainID = &takesChainID
 	c.edit("D", hasLeft, a, b)
 	c.change(map[string]*Node{"A": a, "B": b}, "A", request)
 	c.edit("D", func(m *fakeManager) { m.hasLeft = false }, a, b, d)

@@ -16,25 +16,6 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// removedFrom is removedWhileDenied for any contract of A, B and D. The chain id stays with the group.
-func (c *consortium) removedFrom(contract common.Address) (change common.Address) {
-	c.Helper()
-	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
-	request := removing("D", contract)
-	request.KeepChainID = new(bool)
-	c.edit("D", hasLeft, a, b)
-	c.change(map[string]*Node{"A": a, "B": b}, "A", request)
-	c.edit("D", func(m *fakeManager) { m.hasLeft = false }, a, b, d)
-	c.commit(d)
-	c.deliver("A", "D")
-	c.deliver("B", "D")
-	changes, err := d.PartyChanges()
-	if err != nil || len(changes) != 1 || !changes[0].IsNotice {
-		c.Fatal(changes, err)
-	}
-	return changes[0].Address
-}
-
 // A true notice takes a contract from D, and leaves the chain id. Nobody cheats.
 func TestCallsThatDependOnANoticeAreRefused(t *testing.T) {
 	t.Parallel()
@@ -43,7 +24,7 @@ func TestCallsThatDependOnANoticeAreRefused(t *testing.T) {
 	_, reader := c.private(d, 0, nil, sizeReader, "A")
 	c.commit(c.all()...)
 	path := c.groupAt(a, abd).Path()
-	change := c.removedFrom(moved)
+	change := c.removedFrom(moved, false)
 	block := c.commit(c.all()...)
 	questions := [][2]string{
 		{path, fmt.Sprintf(`[{"to":"%v"},"0x%x"]`, moved, block)},
@@ -133,7 +114,7 @@ func TestCallOfTheSameGroupThatReadsANoticedContractIsRefused(t *testing.T) {
 	c, a, _, _ := finalBoxes(t)
 	_, reader := c.private(a, 0, nil, sizeReader, abd...)
 	c.commit(c.all()...)
-	change := c.removedFrom(c.contracts[1])
+	change := c.removedFrom(c.contracts[1], false)
 	block := c.commit(c.all()...)
 	c.wantKeptThroughApproval(change, fmt.Sprintf(`[{"to":"%v","data":"%v"},"0x%x"]`, reader, common.BytesToHash(c.contracts[1][:]), block))
 }
@@ -235,7 +216,7 @@ func TestCallFromANoticedContractIsRefused(t *testing.T) {
 	c, _, _, d := finalBoxes(t)
 	_, reader := c.private(d, 0, nil, creationOf(vm.CALLER, vm.EXTCODESIZE, vm.PUSH0, vm.MSTORE, vm.PUSH1, 32, vm.PUSH0, vm.RETURN), "A")
 	c.commit(c.all()...)
-	change := c.removedFrom(c.contracts[1])
+	change := c.removedFrom(c.contracts[1], false)
 	block := c.commit(c.all()...)
 	c.wantKeptThroughApproval(change, fmt.Sprintf(`[{"from":"%v","to":"%v"},"0x%x"]`, c.contracts[1], reader, block))
 }

@@ -51,20 +51,11 @@ func TestLostWithdrawalOfAVoteThatTheChainLacks(t *testing.T) {
 			t.Parallel()
 			c, a, _, d := finalBoxes(t)
 			group := wire.PartiesHash(ad)
-			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
-			_, contract := c.private(d, 0, nil, box, "A")
-			c.commit(c.all()...)
+			contract := c.boxWithSilentCheat(d)
 			paid := c.withheldWrite(contract)
 			c.commit(c.all()...)
 			saved := c.commit(c.all()...)
 			offer, _ := a.Offer(group)
-			untilServed := func() {
-				c.until("A serves the payment", func() bool {
-					c.commit(a)
-					r, err := a.servedReceipt(paid)
-					return err == nil && r != nil && r.Status == 1
-				})
-			}
 			landVote := c.voteInPool(a)
 			if way == "second restore" {
 				landVote()
@@ -74,15 +65,15 @@ func TestLostWithdrawalOfAVoteThatTheChainLacks(t *testing.T) {
 				saved = c.commit(a)
 			}
 			c.deliver("D", "A")
-			untilServed()
+			c.untilSucceeded(a, paid)
 			if way == "overtaken" {
 				landVote()
-				untilServed()
+				c.untilSucceeded(a, paid)
 			}
 
 			c.goBack(saved)
 			a = c.nodes["A"]
-			untilServed()
+			c.untilSucceeded(a, paid)
 			c.takeAway("D")
 			c.castByD(*offer.Motion, 100)
 			landVote()
@@ -99,9 +90,7 @@ func TestGuardWatchesALateResultAfterARestore(t *testing.T) {
 			t.Parallel()
 			c, a, _, d := finalBoxes(t)
 			group := wire.PartiesHash(ad)
-			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
-			_, contract := c.private(d, 0, nil, box, "A")
-			c.commit(c.all()...)
+			contract := c.boxWithSilentCheat(d)
 			paid := c.withheldWrite(contract)
 			saved := c.commit(c.all()...)
 			at := a.CurrentHolds()[group].At
@@ -130,9 +119,7 @@ func TestOvertakenVoteStaysDeadAfterARestore(t *testing.T) {
 			t.Parallel()
 			c, a, _, d := finalBoxes(t)
 			group := wire.PartiesHash(ad)
-			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
-			_, contract := c.private(d, 0, nil, box, "A")
-			c.commit(c.all()...)
+			contract := c.boxWithSilentCheat(d)
 			c.holdByMarker(ad)
 			c.commit(c.all()...)
 			narrow, _ := a.Offer(group)
@@ -179,9 +166,7 @@ func TestFalseFirstStepOfALostVote(t *testing.T) {
 			t.Parallel()
 			c, a, _, d := finalBoxes(t)
 			group := wire.PartiesHash(ad)
-			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
-			_, contract := c.private(d, 0, nil, box, "A")
-			c.commit(c.all()...)
+			contract := c.boxWithSilentCheat(d)
 			withheld := c.taggedWrite(d, ad, contract, nil)
 			c.commit(c.all()...)
 			offer, _ := a.Offer(group)

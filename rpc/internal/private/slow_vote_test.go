@@ -24,6 +24,24 @@ func (c *consortium) castByD(vote wire.Motion, number uint64) {
 	c.signedBy(&vote, "D")
 }
 
+// boxWithSilentCheat has D create a box with A. D's digests reach nobody, as they would stop the contract once A has voided a write.
+func (c *consortium) boxWithSilentCheat(d *Node) common.Address {
+	c.edit("D", func(m *fakeManager) { m.isCutOff = true })
+	_, contract := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	return contract
+}
+
+// untilSucceeded adds blocks until a node serves a transaction's receipt with status 1.
+func (n *network) untilSucceeded(x *Node, tx common.Hash) {
+	n.Helper()
+	n.until("the node serves the payment", func() bool {
+		n.commit(x)
+		r, err := x.servedReceipt(tx)
+		return err == nil && r != nil && r.Status == 1
+	})
+}
+
 // wantStoredStatus checks a receipt without the gate, and that the guard has not fired.
 func (c *consortium) wantStoredStatus(x *Node, tx common.Hash, served uint64) {
 	c.Helper()
@@ -130,9 +148,7 @@ func TestWithdrawalDoesNotSilenceTheGuard(t *testing.T) {
 	t.Parallel()
 	c, a, _, d := finalBoxes(t)
 	group := wire.PartiesHash(ad)
-	c.edit("D", func(m *fakeManager) { m.isCutOff = true }) // no digests
-	_, contract := c.private(d, 0, nil, box, "A")
-	c.commit(c.all()...)
+	contract := c.boxWithSilentCheat(d)
 	c.backUp("A")
 	a = c.nodes["A"]
 	marker := c.withheldWrite(contract)
@@ -190,9 +206,7 @@ func TestWithdrawnVoteStaysWithdrawnAfterARestore(t *testing.T) {
 			t.Parallel()
 			c, a, _, d := finalBoxes(t)
 			group := wire.PartiesHash(ad)
-			c.edit("D", func(m *fakeManager) { m.isCutOff = true })
-			_, contract := c.private(d, 0, nil, box, "A")
-			c.commit(c.all()...)
+			contract := c.boxWithSilentCheat(d)
 			paid := c.withheldWrite(contract)
 			if c.commit(c.all()...); isStillHeld {
 				c.holdByMarker(ad)
@@ -206,18 +220,11 @@ func TestWithdrawnVoteStaysWithdrawnAfterARestore(t *testing.T) {
 			c.commit(a)
 			vote, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
 			c.deliver("D", "A")
-			untilServed := func() {
-				c.until("A serves the payment", func() bool {
-					c.commit(a)
-					r, err := a.servedReceipt(paid)
-					return err == nil && r != nil && r.Status == 1
-				})
-			}
-			untilServed()
+			c.untilSucceeded(a, paid)
 
 			c.goBack(saved)
 			a = c.nodes["A"]
-			untilServed()
+			c.untilSucceeded(a, paid)
 			c.takeAway("D")
 			c.publishRecord(t.Context(), vote.Data(), common.Address{})
 			c.castByD(*offer.Motion, 100)
