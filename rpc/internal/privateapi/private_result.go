@@ -11,6 +11,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -25,10 +26,10 @@ func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMes
 	receipt, err := receiptIn(own.View, hash, own.Block)
 	if err == nil && (receipt == nil || !own.chain.Shows(receipt)) && isCall(public) {
 		_, doubt := api.gate.Enter(ctx, own.Block, ledger.Scope{Parties: own.group.Parties, Change: ledger.MovingContract(to, own.group.Parties)}, 0)
-		receipt, err = api.unannounced(ctx, own.View, public, doubt)
+		return api.unannounced(ctx, own.View, own.chain, public, doubt)
 	}
 	if receipt != nil && !own.chain.Shows(receipt) {
-		return nil, nil // a doubt about another group must not hold this one
+		return nil, nil
 	}
 	return receipt, err
 }
@@ -96,7 +97,7 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (*wir
 	if doubt == ledger.ErrPublic {
 		return nil, nil, nil
 	}
-	receipt, err = api.unannounced(ctx, view, public, doubt)
+	receipt, err = api.unannounced(ctx, view, statedb.GroupChain{}, public, doubt)
 	return receipt, nil, err
 }
 
@@ -109,8 +110,8 @@ func (api *API) hasHashAsData(ctx context.Context, hash common.Hash) (bool, erro
 
 // unannounced returns a failed receipt for a transaction that looks like a private call to a final contract, and was published
 // past its parties. Its public receipt would show a success. doubt is the gate's refusal to say whose contract the recipient is, if
-// any. It is returned only for a transaction with such data. A receipt that comes with an error only names its group.
-func (api *API) unannounced(ctx context.Context, view *ledger.View, public json.RawMessage, doubt error) (*wire.Receipt, error) {
+// any. It is returned only for a transaction with such data.
+func (api *API) unannounced(ctx context.Context, view *ledger.View, chain statedb.GroupChain, public json.RawMessage, doubt error) (*wire.Receipt, error) {
 	var tx struct {
 		TransactionHash common.Hash
 		From, To        common.Address
@@ -129,5 +130,11 @@ func (api *API) unannounced(ctx context.Context, view *ledger.View, public json.
 		return nil, err
 	}
 	const reason = "no party's node has announced this transaction, so it does not count: send it with eth_sendRawPrivateTransaction"
-	return &wire.Receipt{Transaction: tx.TransactionHash, From: tx.From, To: &tx.To, Reason: reason, Block: view.Block, Group: group}, err
+	receipt := &wire.Receipt{Transaction: tx.TransactionHash, From: tx.From, To: &tx.To, Reason: reason, Block: view.Block, Group: group}
+	if !chain.Shows(receipt) {
+		return nil, nil // a doubt about another group must not hold this one
+	} else if err != nil {
+		return nil, err
+	}
+	return receipt, nil
 }

@@ -37,7 +37,7 @@ func (r *Registry) admits(d *wire.Decided) bool {
 		return r.takesAnswer(d)
 	case wire.Retirement:
 		return wire.IsSubset(d.Motion.Parties, d.Signers) && wire.IsSubset(d.Motion.Parties, d.Own) && len(d.Motion.Voters()) > 0 &&
-			!wire.IsSubset(d.Motion.Flagged(wire.FlagAbsent), r.retired)
+			len(r.notRetired(d.Motion.Flagged(wire.FlagAbsent))) > 0
 	}
 	return false
 }
@@ -55,7 +55,7 @@ func (r *Registry) WouldCount(d *wire.Decided) (*wire.Decided, bool) {
 // the thief of a retired key cannot disturb.
 func (r *Registry) trusted(given *wire.Decided) *wire.Decided {
 	d := *given
-	if !wire.Overlaps(d.Signers, wire.Without(d.Own, r.retired...)) {
+	if !wire.Overlaps(d.Signers, r.notRetired(d.Own)) {
 		if d.Content().Kind == wire.VoidVote { // it counts like another party's, as it can give up the secret on the other nodes
 			d.Own = nil
 		}

@@ -17,16 +17,15 @@ import (
 // Registry holds what follows from the decisions on the chain. It depends on no payload, so running blocks again does not change
 // it. Only the executor adds to it. It is safe for concurrent use.
 type Registry struct {
-	mu        sync.RWMutex
-	last      wire.Position // of the latest decision
-	groups    map[common.Hash]*openedGroup
-	keys      []*wire.TagKey
-	changes   map[common.Hash]*DecidedChange // by Proposal.ID
-	steps     map[uint64][]*wire.Decided     // by the block at whose end they take effect
-	retired   []string                       // own keys
-	retiredIn map[string]uint64              // the block for each of them
-	notices   []*wire.Decided                // see notice.go
-	answers   map[common.Hash]*wire.Decided  // this node's latest answer to a notice, by Proposal.ID
+	mu      sync.RWMutex
+	last    wire.Position // of the latest decision
+	groups  map[common.Hash]*openedGroup
+	keys    []*wire.TagKey
+	changes map[common.Hash]*DecidedChange // by Proposal.ID
+	steps   map[uint64][]*wire.Decided     // by the block at whose end they take effect
+	retired map[string]uint64              // the block in which this node has retired each of its former keys
+	notices []*wire.Decided                // see notice.go
+	answers map[common.Hash]*wire.Decided  // this node's latest answer to a notice, by Proposal.ID
 }
 
 // openedGroup is a group that has, or had, a secret.
@@ -50,8 +49,7 @@ type DecidedChange struct {
 func (r *Registry) Load(db pebble.Reader) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last, r.keys, r.retired, r.notices, r.answers = 0, nil, nil, nil, map[common.Hash]*wire.Decided{}
-	r.retiredIn = map[string]uint64{}
+	r.last, r.keys, r.notices, r.retired, r.answers = 0, nil, nil, map[string]uint64{}, map[common.Hash]*wire.Decided{}
 	r.groups, r.changes, r.steps = map[common.Hash]*openedGroup{}, map[common.Hash]*DecidedChange{}, map[uint64][]*wire.Decided{}
 	return Each(db, Key(DecisionKey), nil, func(_, value []byte) (bool, error) {
 		d := new(wire.Decided)
@@ -95,23 +93,28 @@ func (r *Registry) count(d *wire.Decided) {
 	case wire.VoidVote:
 		g.countVote(d)
 	case wire.Retirement:
-		for _, key := range wire.Without(d.Motion.Flagged(wire.FlagAbsent), r.retired...) {
-			r.retired, r.retiredIn[key] = append(r.retired, key), block
+		for _, key := range r.notRetired(d.Motion.Flagged(wire.FlagAbsent)) {
+			r.retired[key] = block
 		}
 	}
+}
+
+// notRetired returns those of some keys that this node has not retired. The caller holds the lock.
+func (r *Registry) notRetired(keys []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return r.retired[key] != 0 })
 }
 
 func (r *Registry) AreRetired(keys []string) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return wire.IsSubset(keys, r.retired)
+	return len(r.notRetired(keys)) == 0
 }
 
 // WasRetiredBefore reports whether this node had retired one of some keys before a block.
 func (r *Registry) WasRetiredBefore(keys []string, block uint64) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return slices.ContainsFunc(keys, func(key string) bool { return r.retiredIn[key] != 0 && r.retiredIn[key] < block })
+	return slices.ContainsFunc(keys, func(key string) bool { return r.retired[key] != 0 && r.retired[key] < block })
 }
 
 // open gives a group its next secret. g is nil before the first.
