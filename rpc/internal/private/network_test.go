@@ -144,6 +144,15 @@ func (n *network) delaying(do func()) (land func()) {
 	}
 }
 
+// untilDelayed waits until delaying has kept back a number of records.
+func (n *network) untilDelayed(count int) {
+	n.until("the records have been sent", func() bool {
+		n.mining.Lock()
+		defer n.mining.Unlock()
+		return len(*n.delayed) >= count
+	})
+}
+
 // deliverNow delivers a transaction that has its nonce, and returns the data of its marker.
 func (x *Node) deliverNow(ctx context.Context, t *wire.Transaction, from string, to []string) ([]byte, error) {
 	t.HasNonce = true

@@ -156,11 +156,7 @@ func TestRemovedPartyCannotUndoItsRemovalWithALateNotice(t *testing.T) {
 			c.vote(d, 0, change, statedb.ExtensionVote(true))
 			land := c.delaying(func() {
 				c.commit(c.all()...)
-				c.until("the nodes have signed", func() bool {
-					c.mining.Lock()
-					defer c.mining.Unlock()
-					return len(*c.delayed) > 0
-				})
+				c.untilDelayed(1)
 			})
 			c.withheldWrite(trifle)
 			land()

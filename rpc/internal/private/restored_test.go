@@ -7,8 +7,12 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/common"
+
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 func TestRestoredNodeUndoesBlocksAfterTheBackupsChain(t *testing.T) {
@@ -161,8 +165,8 @@ func TestOvertakenVoteStaysDeadAfterARestore(t *testing.T) {
 // delivers the first payload.
 func TestFalseFirstStepOfALostVote(t *testing.T) {
 	t.Parallel()
-	for _, lies := range []bool{false, true} {
-		t.Run(fmt.Sprint("D lies: ", lies), func(t *testing.T) {
+	for _, first := range []wire.Position{0, 1, math.MaxUint64} {
+		t.Run(fmt.Sprint("D names the step ", first), func(t *testing.T) {
 			t.Parallel()
 			c, a, _, d := finalBoxes(t)
 			group := wire.PartiesHash(ad)
@@ -172,9 +176,7 @@ func TestFalseFirstStepOfALostVote(t *testing.T) {
 			offer, _ := a.Offer(group)
 			c.void(a)
 			saved := c.commit(c.all()...)
-			if lies {
-				offer.Decision.SetVotedFrom(math.MaxUint64)
-			}
+			offer.Decision.SetVotedFrom(first)
 			c.castByD(*offer.Motion, 100)
 			c.untilFree(a)
 
@@ -197,4 +199,120 @@ func TestFalseFirstStepOfALostVote(t *testing.T) {
 			c.wantNoAlarm(a)
 		})
 	}
+}
+
+// loseTextOfLastChange deletes the proposal that a party's last change has attached, until the returned function is called.
+func (c *consortium) loseTextOfLastChange(party string) (find func()) {
+	all := c.nodes[party].Ledger.Registry.ChangesFrom(0)
+	name, lost := string(all[len(all)-1].Content().Attachment), map[string]*tm.Payload{}
+	c.edit(party, func(m *fakeManager) {
+		for hash, payload := range m.payloads {
+			if hash[:len(name)] == name {
+				lost[hash] = payload
+				delete(m.payloads, hash)
+			}
+		}
+	})
+	return func() {
+		c.edit(party, func(m *fakeManager) {
+			for hash, payload := range lost {
+				m.take([]byte(hash), payload)
+			}
+		})
+	}
+}
+
+// A adds D to a contract of its own, and D withholds a payload just before the change. A loses the change's text, and votes to void
+// both. The network is restored and loses that vote. A gets the text back, and D later publishes the vote again.
+func TestLostNarrowVoteCoversAChange(t *testing.T) {
+	t.Parallel()
+	for _, isRestored := range []bool{false, true} {
+		t.Run(fmt.Sprint("restored: ", isRestored), func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			c.boxWithSilentCheat(d)
+			_, own := c.private(a, 0, nil, box)
+			c.private(a, 0, nil, box) // stays, and keeps the chain id
+			c.commit(c.all()...)
+			filled, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), To: &own, Data: write(0, 7), Gas: 1e6}, "", nil)
+			if err != nil {
+				t.Fatal("setup: ", err)
+			}
+			change, _ := c.propose(a, adding("D", own))
+			c.commit(c.all()...)
+			land := c.delaying(func() {
+				c.vote(d, 0, change, statedb.ExtensionVote(true))
+				c.commit(c.all()...)
+				c.untilDelayed(1)
+				c.holdByMarker(ad)
+				c.commit(c.all()...)
+				c.stops["D"]()
+			})
+			land()
+			c.commit(a)
+			findText := c.loseTextOfLastChange("A")
+			a = c.rebuild("A")
+			saved := c.commit(a)
+			offer, _ := a.Offer(wire.PartiesHash(ad))
+			if offer.IsWide || offer.Count != 2 || offer.Decision.Span.Last.IsTransaction() {
+				t.Fatalf("setup: %+v", offer)
+			}
+			hash, err := a.Void(t.Context(), offer.ID, true)
+			if err != nil {
+				t.Fatal("setup: ", err)
+			}
+			c.commit(a)
+			vote, _, _ := c.chain.Client().TransactionByHash(t.Context(), *hash)
+			if isRestored {
+				c.goBack(saved)
+				c.takeAway("D")
+			} else {
+				delete(c.nodes, "D")
+			}
+			a = c.nodes["A"]
+			c.commit(a)
+			findText()
+			c.until("A's own group goes on", func() bool {
+				c.commit(a)
+				return a.CurrentHolds()[wire.PartiesHash([]string{"A"})].At == 0
+			})
+			tx := c.public(2, &wire.MarkerAddress, filled).Hash()
+			c.commit(a)
+			c.commit(a)
+			served := c.receipt(a, tx)
+
+			c.publishRecord(t.Context(), vote.Data(), common.Address{})
+			c.castByD(*offer.Motion, 100)
+			c.edit("D", hasLeft, a)
+			c.void(a) // the first vote is withdrawn, so the withheld payload needs another
+			c.wantStoredStatus(a, tx, served.Status)
+		})
+	}
+}
+
+// The network is restored twice from one backup. Between the two, A's operator votes twice before the chain has a new block.
+func TestSecondRestoreFromOneBackup(t *testing.T) {
+	t.Parallel()
+	c, _, _, d := finalBoxes(t)
+	paid := c.withheldWrite(c.boxWithSilentCheat(d))
+	saved := c.commit(c.all()...)
+	c.backUp("A")
+	c.commit()
+	c.goBack(saved)
+	a := c.nodes["A"]
+	c.wait(a, saved)
+	offer, _ := a.Offer(wire.PartiesHash(ad))
+	c.voteInPool(a)
+	land := c.voteInPool(a)
+
+	c.commit()
+	c.stores["A"] = c.copyOf(c.backups["A"].store)
+	c.goBack(saved)
+	a = c.nodes["A"]
+	c.deliver("D", "A")
+	c.untilSucceeded(a, paid)
+	c.takeAway("D")
+	c.castByD(*offer.Motion, 100)
+	land()
+	c.wantStoredStatus(a, paid, 1)
 }

@@ -175,7 +175,7 @@ func (k *Keeper) voteTasks() (tasks []task) {
 		if h.Cause == statedb.CauseVote {
 			tasks = append(tasks, task{
 				id: crypto.Keccak256Hash(group[:], h.At.Bytes()), what: "this node cannot withdraw its vote to void " + h.Transaction.String(),
-				carry: func(ctx context.Context) error { return k.withdrawVote(ctx, group) },
+				carry: func(ctx context.Context) error { return k.withdrawVote(ctx, group, h.Waiting) },
 			})
 		}
 	}

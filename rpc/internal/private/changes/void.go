@@ -41,10 +41,18 @@ func (k *Keeper) Void(ctx context.Context, id common.Hash, approves bool) (*comm
 	})
 }
 
-// withdrawVote takes back this node's vote in a group whose payload has arrived after all.
-func (k *Keeper) withdrawVote(ctx context.Context, group common.Hash) error {
-	_, err := k.cast(ctx, false, func(offers map[common.Hash]*voidOffer) ([]*voidOffer, error) {
-		return wire.Without([]*voidOffer{offers[group]}, nil), nil
+// withdrawVote takes back this node's votes against the first waiting step of a group, as its payload has arrived after all. For a
+// change of parties, that may be a vote in the other group.
+func (k *Keeper) withdrawVote(ctx context.Context, group common.Hash, step statedb.Waiting) error {
+	_, err := k.cast(ctx, false, func(offers map[common.Hash]*voidOffer) (chosen []*voidOffer, _ error) {
+		for _, each := range step.Groups {
+			if votes, err := k.Ballot(each, k.manager.LastIdentity().Keys); err != nil {
+				return nil, err
+			} else if offers[each] != nil && (each == group || votes.HasVoted(step.At)) {
+				chosen = append(chosen, offers[each])
+			}
+		}
+		return chosen, nil
 	})
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
@@ -68,9 +69,6 @@ func (x *Executor) leaveChainAfter(ctx context.Context, last common.Hash) error 
 	return x.undoAfterBackup(ctx)
 }
 
-// lostVotes is more than the number of votes that a node can have cast in a group on a chain that was lost.
-const lostVotes = 1 << 32
-
 // promiseLostVotes takes the node to have voted on all that holds it. It may have done so on the lost chain, with the hash of a block
 // that remains, and another party can send such a vote again. So the node withdraws it before it runs one of these steps.
 func (x *Executor) promiseLostVotes(ctx context.Context, last uint64) error {
@@ -84,14 +82,9 @@ func (x *Executor) promiseLostVotes(ctx context.Context, last uint64) error {
 			return err
 		}
 		// The state may be newer than the chain, and then has the votes themselves.
-		firsts := []wire.Position{x.holds[group].At, votes.Open.First}
+		firsts := append(votes.FirstsAfter(last), x.holds[group].At, votes.Open.First)
 		if !votes.IsVoid(votes.Promised.First) {
 			firsts = append(firsts, votes.Promised.First)
-		}
-		for _, each := range slices.Concat(votes.Voided, votes.Cast) {
-			if each.In > last {
-				firsts = append(firsts, each.First)
-			}
 		}
 		if firsts = slices.DeleteFunc(firsts, func(at wire.Position) bool { return at == 0 || at.Block() > last }); len(firsts) > 0 {
 			if err := x.promiseFrom(group, votes, slices.Min(firsts), last); err != nil {
@@ -124,9 +117,11 @@ func (x *Executor) promiseForOldSteps(r *blockRun) error {
 	return nil
 }
 
+// promiseFrom stores a promise for all steps from one on, with a higher number than that of any lost vote. The clock gives that
+// number, as an earlier restore from the same backup has begun with the same votes.
 func (x *Executor) promiseFrom(group common.Hash, votes statedb.Ballot, first wire.Position, last uint64) error {
 	promised := statedb.Promise{
-		Number: votes.Number + lostVotes, Span: wire.Span{First: first, Last: wire.PositionOf(last, wire.LastStep)}, IsWide: first.IsTransaction(),
+		Number: votes.Number + uint64(time.Now().UnixMilli()), Span: wire.Span{First: first, Last: wire.PositionOf(last, wire.LastStep)},
 		Served: votes.Served,
 	}
 	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.PromiseKey, group[:]), promised, pebble.Sync))

@@ -26,8 +26,8 @@ type voting struct {
 	open    map[string]*wire.Decided    // by party
 	ended   map[wire.Subject]*endedVote // their approvers cannot withdraw
 	voided  []voided                    // for this node
-	cast    []voided                    // see Ballot.Cast
-	own     uint64                      // number of this node's latest vote
+	cast    []castVote
+	own     uint64 // number of this node's latest vote
 }
 
 // A Reach is the steps that a vote covers.
@@ -49,6 +49,12 @@ type endedVote struct {
 type voided struct {
 	Reach
 	In uint64 // the block that decided it
+}
+
+// castVote is a vote or a withdrawal of this node.
+type castVote struct {
+	first wire.Position // see Decision.VotedFrom
+	in    uint64        // the block that has it
 }
 
 // maxVotes is the number of a party's votes that count in a group. One more counts for each maxVotes blocks, so that a party can
@@ -82,7 +88,7 @@ func (g *openedGroup) countVote(d *wire.Decided) {
 		}
 	}
 	if d.IsOwn() {
-		g.cast = append(g.cast, voided{Reach{Span: wire.Span{First: d.Content().VotedFrom()}}, d.At.Block()})
+		g.cast = append(g.cast, castVote{d.Content().VotedFrom(), d.At.Block()})
 	}
 	for party, earlier := range g.open { // a later key replaces the node's other votes, though they still count on the other nodes
 		if earlier != d && earlier.IsOwn() && d.IsOwn() && !wire.IsSubset(d.Signers, g.parties) {
@@ -194,7 +200,7 @@ func (r *Registry) VotesFrom(group common.Hash, first wire.Position) (open, ende
 // Ballot is what a node knows about its votes in a group.
 type Ballot struct {
 	Voided   []voided
-	Cast     []voided      // the first step and the block of each vote and withdrawal of this node
+	cast     []castVote
 	Open     Reach         // of this node's open vote on the chain
 	Promised Reach         // of its later ones
 	Number   uint64        // of its latest vote
@@ -213,6 +219,21 @@ func (b Ballot) IsVoid(at wire.Position) bool {
 	return slices.ContainsFunc(b.Voided, func(v voided) bool { return v.covers(at) })
 }
 
+// FirstsAfter returns the first steps of the votes that this node has cast after a block, or that have ended for it since.
+func (b Ballot) FirstsAfter(block uint64) (firsts []wire.Position) {
+	for _, each := range b.Voided {
+		if each.In > block {
+			firsts = append(firsts, each.First)
+		}
+	}
+	for _, each := range b.cast {
+		if each.in > block {
+			firsts = append(firsts, each.first)
+		}
+	}
+	return firsts
+}
+
 // Ballot returns the votes on the chain for a node with these keys.
 func (r *Registry) Ballot(group common.Hash, own []string) (b Ballot) {
 	r.mu.RLock()
@@ -221,7 +242,7 @@ func (r *Registry) Ballot(group common.Hash, own []string) (b Ballot) {
 	if g == nil {
 		return b
 	}
-	b.Voided, b.Cast, b.Number = g.voided, g.cast, g.own
+	b.Voided, b.cast, b.Number = g.voided, g.cast, g.own
 	if len(own) > 0 && g.numbers[own[0]] > 0 { // the present key has taken over from the former ones
 		b.Number, own = g.numbers[own[0]], own[:1]
 	}

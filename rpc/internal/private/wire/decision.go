@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -112,8 +111,11 @@ func (d *Decision) SetAnchor(a Anchor) {
 // VotedFrom returns the first step of a vote and of those that it replaces or withdraws, which may never have reached the chain. It
 // is in a field that votes have no other use for. The votes of earlier releases have only their own span.
 func (d *Decision) VotedFrom() Position {
-	named := cmp.Or(Position(binary.BigEndian.Uint64(d.Proposal[:])), d.Span.First)
-	return min(named, cmp.Or(d.Span.First, named)) // a cheat may name a later one
+	named := Position(binary.BigEndian.Uint64(d.Proposal[:]))
+	if named.Block() == 0 || d.Span.First != 0 && named > d.Span.First { // a cheat may name any
+		return d.Span.First
+	}
+	return named
 }
 
 func (d *Decision) SetVotedFrom(first Position) { copy(d.Proposal[:], first.Bytes()) }
