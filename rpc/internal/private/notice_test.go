@@ -1,8 +1,10 @@
 package private
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
+	"sync"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -99,6 +101,21 @@ func TestTransactionForTheNewChainIDWaitsForTheAnswerToTheNotice(t *testing.T) {
 func TestRemovalCannotBeAcceptedAfterTheContractWasUsed(t *testing.T) {
 	t.Parallel()
 	c, a, b, _ := finalBoxes(t)
+	contract := c.contracts[1]
+	var address common.Address
+	c.withholding("D", honestParties, func() { address = c.claimRemoval(contract, abd) })
+	c.takeAway("D")
+	c.set(b, 0, contract, 0, 80, abd...)
+	c.commit(a, b)
+	c.wantValue(contract, 0, 80, a, b)
+	c.deliver("D", "A")
+	_, err := a.AnswerNotice(t.Context(), address, true)
+	c.wantError(err, "decline the change")
+}
+
+func TestWriteWaitsUntilAFalseNoticeIsDeclined(t *testing.T) {
+	t.Parallel()
+	c, a, b, _ := finalBoxes(t)
 	contract, address := c.contracts[1], c.claimRemoval(c.contracts[1], abd)
 	c.commit(a, b)
 	c.answer(b, address, false)
@@ -108,8 +125,6 @@ func TestRemovalCannotBeAcceptedAfterTheContractWasUsed(t *testing.T) {
 	c.answer(a, address, false)
 	c.untilFree(a)
 	c.wantValue(contract, 0, 80, a, b)
-	_, err := a.AnswerNotice(t.Context(), address, true)
-	c.wantError(err, "decline the change")
 }
 
 func TestNodeKeepsNoRecordOfAStrangerAndFewOfAParty(t *testing.T) {
@@ -336,11 +351,17 @@ func TestReadsKeepTheirAnswersWhenANoticeIsApproved(t *testing.T) {
 		"eth_getTransactionCount": fmt.Sprintf(`["%v","0x%x"]`, c.account(3), block),
 	}
 	ask := func(x *Node, method string) string {
-		return OpenPort(t, x, c.geth, "/private/A,B,D")(method, questions[method]).Get("result").Str
+		return OpenURLs(t, x, c.geth, false)("/private/A,B,D")(method, questions[method]).Get("result").Str
 	}
+	c.backUp("D") // the restart has the node read the notice's text again
+	d = c.nodes["D"]
+	c.untilFree(d)
 	first := map[string]string{}
-	for method := range questions {
-		first[method] = ask(d, method)
+	for _, failure := range []string{"the database is busy", ""} {
+		c.edit("D", func(m *fakeManager) { m.failure = failure })
+		for method := range questions {
+			first[method] = cmp.Or(first[method], ask(d, method))
+		}
 	}
 	c.answer(d, change, true)
 	c.untilFree(d)
@@ -373,4 +394,50 @@ func TestCorrectedAnswerToANoticeStopsTheGroupsThatItChanges(t *testing.T) {
 	if _, err := d.servedReceipt(tx); ledger.ReasonOf(err) != ledger.ReasonStopped {
 		t.Error("the node has not refused the changed receipt:", err)
 	}
+}
+
+// The operator approves a false notice by mistake, and declines it while the approval is on its way to a block.
+func TestAnswerThatIsCorrectedBeforeTheNextBlockCounts(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	change := c.claimRemoval(c.contracts[1], abd)
+	c.commit(a)
+	var answers sync.WaitGroup
+	c.delaying(func() {
+		for i, accepts := range []bool{true, false} {
+			answers.Go(func() {
+				if _, err := a.AnswerNotice(t.Context(), change, accepts); err != nil {
+					t.Error(err)
+				}
+			})
+			c.untilDelayed(i + 1)
+		}
+	})()
+	answers.Wait()
+	c.commit(a)
+	c.untilChange(a, change, ledger.ChangeDeclined)
+}
+
+// D declines a true notice by mistake, and its application writes once. Nobody cheats.
+func TestPartyThatHasDeclinedARightfulRemovalCanBeAddedAgain(t *testing.T) {
+	t.Parallel()
+	c, a, b, d := finalBoxes(t)
+	contract := c.contracts[1]
+	change := c.removedFrom(contract, false)
+	c.answer(d, change, false)
+	c.set(d, 0, contract, 0, 80, abd...)
+	c.set(a, 0, contract, 0, 42, ab...)
+	c.commit(c.all()...)
+	if _, err := d.AnswerNotice(t.Context(), change, true); err != nil {
+		t.Fatal(err)
+	}
+	c.until("the guard has stopped the group", func() bool { c.commit(d); return len(d.Status().Incidents) > 0 })
+	if _, err := d.Acknowledge(t.Context(), d.Status().Incidents[0].ID); err != nil {
+		t.Fatal(err)
+	}
+	c.change(c.nodes, "A", adding("D", contract))
+	c.set(d, 0, contract, 1, 7, abd...)
+	c.untilFree(a, b, d)
+	c.wantValue(contract, 0, 42, a, b, d)
+	c.wantValue(contract, 1, 7, a, b, d)
 }

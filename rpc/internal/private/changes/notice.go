@@ -60,10 +60,8 @@ func (k *Keeper) noticeTasks() (tasks []task) {
 	for _, n := range k.Registry.Unanswered() {
 		if k.Changes.hasEffect(n) {
 			tasks = append(tasks, task{id: n.Transaction, what: "this node cannot confirm its removal in " + n.Transaction.String(), carry: func(ctx context.Context) error {
-				if _, err := k.publishAnswer(ctx, n, wire.Acceptance); err != nil {
-					return err
-				}
-				return k.AwaitChain(ctx, func() bool { return !slices.Contains(k.Registry.Unanswered(), n) })
+				_, err := k.publishAnswer(ctx, n, wire.Acceptance)
+				return err
 			}})
 		}
 	}
@@ -99,24 +97,36 @@ func (k *Keeper) AnswerNotice(ctx context.Context, address common.Address, accep
 	return k.publishAnswer(ctx, notices[i], wire.Acceptance)
 }
 
+// publishAnswer returns when an answer counts. Of two answers that name the same block only the first does, so the other is sent again.
 func (k *Keeper) publishAnswer(ctx context.Context, n statedb.Notice, kind uint8) (*common.Hash, error) {
-	answer := wire.Motion{Decision: *n.Content(), Parties: n.Motion.Parties}
-	answer.Decision.Kind, answer.Decision.Block, answer.Decision.Number = kind, k.Block(), uint64(n.At)
-	hash, err := k.PublishAlone(ctx, &answer)
-	return &hash, err
+	for {
+		answer := wire.Motion{Decision: *n.Content(), Parties: n.Motion.Parties}
+		answer.Decision.Kind, answer.Decision.Block, answer.Decision.Number = kind, k.Block(), uint64(n.At)
+		hash, err := k.PublishAlone(ctx, &answer)
+		if err == nil {
+			err = k.AwaitChain(ctx, func() bool { return k.Registry.AnswerTo(n).Block >= answer.Decision.Block })
+		}
+		if err != nil || k.Registry.AnswerTo(n).Kind == kind {
+			return &hash, err
+		}
+	}
 }
 
-// checkUnusedSince refuses to accept a removal that would change results which this node has served.
+// checkUnusedSince refuses a first answer that would change results which this node has served. A correction may do that, as the
+// node would otherwise keep a contract for good that it has used alone. The guard then stops the group.
 func (k *Keeper) checkUnusedSince(ctx context.Context, n statedb.Notice) error {
 	p, err := k.ProposalOfNotice(ctx, k.manager, n)
 	if p == nil {
 		return cmp.Or(err, errors.New("the change's proposal has not arrived"))
+	} else if n.Answer != 0 {
+		return nil
 	}
 	for _, contract := range p.Contracts {
 		if _, changed, err := statedb.VersionAt(k.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), math.MaxUint64); err != nil {
 			return err
 		} else if parties, _ := k.Contract(contract); changed > n.At.Block() && slices.Equal(parties, p.Before) {
-			return fmt.Errorf("the parties have still used %v with this node after they say that they removed it: decline the change", contract)
+			return fmt.Errorf("this node has run transactions of %v since the change, and an approval would undo them: decline the change; if "+
+				"it is rightful after all, correct that answer with quorumkit_votePartyChange", contract)
 		}
 	}
 	return nil

@@ -115,7 +115,7 @@ func (a *Agreement) judgeNotices(notices []statedb.Notice, block uint64, changes
 		ctx, cancel := context.WithTimeout(context.Background(), a.RecoveryWait())
 		p, err := a.ProposalOfNotice(ctx, a.manager, n)
 		if cancel(); err != nil {
-			return refusal(ReasonFailed, "this node cannot read the notice in %v: %v", n.Transaction, err)
+			return refusal(ReasonHeld, "this node cannot read the notice in %v: %v", n.Transaction, err)
 		} else if p != nil && changes.selects(statedb.Waiting{Before: p.Before, Contracts: p.Contracts, Origin: p.Group}) {
 			return refusal(ReasonHeld, "the answer depends on the change %v, which says that the other parties have removed this node: "+
 				"approve or decline it with `quorumkit votes`", n.Address())
