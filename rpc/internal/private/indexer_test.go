@@ -49,6 +49,9 @@ func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 	}
 	urls := i.ports[x]
 	for _, path := range append([]string{"/", "/ordered"}, i.urls[node]...) {
+		if i.isOfFormerKey(path) && !x.Journal.IsTagsOnly.Load() {
+			continue // the group with the new key need not be final, and then lists the logs of all groups
+		}
 		port, chain := urls(path), chainAt(urls, path)
 		for _, block := range blocks {
 			for _, question := range i.questions(path, chain, block) {
@@ -67,6 +70,12 @@ func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 			}
 		}
 	}
+}
+
+// isOfFormerKey reports whether a URL names a node that has got a new key, so that the URL now stands for another group.
+func (i *indexer) isOfFormerKey(path string) bool {
+	renewed := i.managers["N"]
+	return renewed != nil && strings.Contains(path, renewed.name)
 }
 
 func (i *indexer) listedURL(parties []string) string {

@@ -1,6 +1,7 @@
 package private
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"math/big"
@@ -16,8 +17,9 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// Parties write to their contracts, leave them and return, and in most lives C's node gets a new key. Then some nodes are restored with
-// a part of their payloads, or run a damaged one. Whatever a node has answered at one of its URLs, it later answers the same or refuses.
+// Parties write to their contracts, leave them, are removed unasked and return, and in most lives C's node gets a new key. Then some
+// nodes are restored with a part of their payloads, or run a damaged one. Whatever a node has answered at one of its URLs, it later
+// answers the same or refuses.
 func TestPortKeepsItsAnswers(t *testing.T) {
 	t.Parallel()
 	for offset := range *lives {
@@ -44,6 +46,7 @@ type portLife struct {
 	blocks    []*types.Block // that have calls
 	parties   []string       // the nodes' present keys
 	partiesOf map[common.Address][]string
+	noticed   string // the party that has an open notice, if any
 }
 
 func newPortLife(t *testing.T, seed uint64) *portLife {
@@ -53,7 +56,7 @@ func newPortLife(t *testing.T, seed uint64) *portLife {
 	l.publicBox = crypto.CreateAddress(l.account(1), 0)
 	l.public(1, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0))
 	for range 1 + l.IntN(2) {
-		parties := oneOf(l.consortium, [][]string{ab, abc, abc, abd})
+		parties := oneOf(l.consortium, [][]string{ab, abc, abc, abd, abd})
 		_, contract := l.private(l.nodes["A"], 0, nil, box, parties...)
 		l.contracts, l.partiesOf[contract] = append(l.contracts, contract), parties
 	}
@@ -68,12 +71,24 @@ func (l *portLife) anyContract() (contract common.Address, parties []string, par
 }
 
 func (l *portLife) round() {
+	l.sendAndAsk()
+	if party := oneOf(l.consortium, l.parties); l.IntN(3) == 0 {
+		l.backUp(party)
+		l.commit(l.all()...)
+	}
+	if l.IntN(2) == 0 || !l.removeUnasked() {
+		l.changeParties()
+	}
+}
+
+func (l *portLife) sendAndAsk() {
 	first := l.commit(l.all()...)
 	hasSigned := false
 	for range 1 + l.IntN(3) {
 		contract, parties, party := l.anyContract()
 		x, data := l.nodes[party], write(0, 1+l.Uint64N(1000))
-		switch action := l.IntN(10); {
+		switch action := l.IntN(12); {
+		case party == l.noticed: // its node may refuse to send
 		case action < 2 && !hasSigned:
 			raw, hash := l.signWith(l.groupAt(x, parties).ChainID, l.nextNonce(x, parties), &contract, data)
 			l.aliases[l.relay(x, raw, parties)], hasSigned = hash, true
@@ -87,6 +102,8 @@ func (l *portLife) round() {
 			l.publish(tx)
 		case action < 5:
 			l.public(1, &l.publicBox, nil)
+		case action < 7 && wire.IsSubset(parties, l.partiesOf[l.contracts[0]]):
+			l.private(x, 0, nil, summing(l.contracts[0], contract, 1), parties...)
 		default:
 			l.private(x, 0, &contract, data, parties...)
 		}
@@ -98,21 +115,58 @@ func (l *portLife) round() {
 		}
 		l.blocks = append(l.blocks, block)
 		for _, party := range l.parties {
-			l.ask(party, true, block)
+			l.ask(party, party != l.noticed, block)
 		}
 	}
-	if party := oneOf(l.consortium, l.parties); l.IntN(3) == 0 {
-		l.backUp(party)
-		l.commit(l.all()...)
-	}
-	l.changeParties()
 }
 
-// changeParties has up to two parties leave a contract or join it. The chain id goes with it, stays behind, or follows the default.
+// removeUnasked has the others remove a party that they deny, and go on until it approves its notice. It reports whether they could.
+func (l *portLife) removeUnasked() bool {
+	contract, parties, proposer := l.anyContract()
+	absent := oneOf(l.consortium, parties)
+	if absent == proposer {
+		return false
+	}
+	others := wire.Without(l.all(), l.nodes[absent])
+	request := removing(absent, contract)
+	request.KeepChainID = l.anyChoice()
+	l.edit(absent, hasLeft, others...)
+	_, err := l.nodes[proposer].PlanChange(l.Context(), request)
+	if err == nil {
+		l.carryOut(proposer, request)
+	}
+	if l.edit(absent, isAllowed, l.all()...); err != nil {
+		return false
+	}
+	l.deliverToPresentKey(absent, parties...) // SECURITY.md states that a node without the notice's text can give other answers
+	l.untilRead(absent)
+	l.Log(absent, "has a notice")
+	l.noticed = absent
+	if l.sendAndAsk(); l.IntN(3) == 0 {
+		l.rebuild(absent)
+	}
+	l.sendAndAsk()
+	x := l.nodes[absent]
+	open := x.Ledger.Registry.Unanswered()
+	l.answer(x, open[len(open)-1].Address(), true) // the others are for a former key
+	l.untilFree(x)
+	l.wantNoAlarm(x)
+	l.noticed = ""
+	l.ask(absent, true, l.blocks[max(0, len(l.blocks)-6):]...)
+	l.counts["notices"]++
+	return true
+}
+
+// anyChoice returns whether a chain id goes with its contract, or nil for the default.
+func (l *portLife) anyChoice() *bool {
+	yes, no := true, false
+	return oneOf(l.consortium, []*bool{nil, nil, &yes, &no})
+}
+
+// changeParties has up to two parties leave a contract or join it.
 func (l *portLife) changeParties() {
 	contract, parties, proposer := l.anyContract()
-	yes, no := true, false
-	request := wire.ChangeRequest{Contracts: []common.Address{contract}, KeepChainID: oneOf(l.consortium, []*bool{nil, nil, &yes, &no})}
+	request := wire.ChangeRequest{Contracts: []common.Address{contract}, KeepChainID: l.anyChoice()}
 	for _, party := range wire.Union([]string{oneOf(l.consortium, l.parties), oneOf(l.consortium, l.parties[2:])}) {
 		if !slices.Contains(parties, party) {
 			request.Add = append(request.Add, party)
@@ -126,7 +180,8 @@ func (l *portLife) changeParties() {
 }
 
 func (l *portLife) carryOut(proposer string, request wire.ChangeRequest) {
-	l.Logf("after block %d, with %q, %s proposes %+v", l.nodes[proposer].Block(), l.partiesOf[request.Contracts[0]], proposer, request)
+	text, _ := json.Marshal(request)
+	l.Logf("after block %d, with %q, %s proposes %s", l.nodes[proposer].Block(), l.partiesOf[request.Contracts[0]], proposer, text)
 	l.change(l.nodes, proposer, request)
 	for _, contract := range request.Contracts {
 		parties := wire.Union(l.partiesOf[contract], request.Add, slices.Collect(maps.Values(request.Replace)))
