@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -224,9 +227,10 @@ func TestApprovalGoesToTheNoticeThatTheOperatorHasSeen(t *testing.T) {
 }
 
 // claimRemoval has D claim that it has removed all other parties from a contract. All such claims have one proposal address.
-func (c *consortium) claimRemoval(contract common.Address, parties []string) (notice common.Address) {
+func (c *consortium) claimRemoval(contract common.Address, parties []string, further ...common.Address) (notice common.Address) {
 	d, absent := c.nodes["D"], wire.Without(parties, "D")
-	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: parties, IsTagged: true}
+	p := &wire.Proposal{Contracts: append(further, contract), Before: parties, IsTagged: true}
+	slices.SortFunc(p.Contracts, common.Address.Cmp)
 	for _, party := range absent {
 		p.Leave = append(p.Leave, wire.Departure{Party: party, Absent: true})
 	}
@@ -312,15 +316,9 @@ func TestCallToASignerWaitsForTheAnswerToTheNotice(t *testing.T) {
 // A and B have removed D while it was denied, and go on with a transaction from /storeraw. Nobody cheats.
 func TestStoredCallHasOneReceiptWhileANoticeIsOpen(t *testing.T) {
 	t.Parallel()
-	c, a, b, d := finalBoxes(t)
-	change, contract, data := c.removedWhileDenied(), c.contracts[1], write(0, 4)
-	tx := c.stored("A", &contract, data)
-	if err := a.DeliverStored(t.Context(), tx, &wire.Transaction{Data: data}, "", ab); err != nil {
-		t.Fatal(err)
-	}
-	c.publish(tx)
-	c.commit(c.all()...)
-	c.wantValue(contract, 0, 4, a, b)
+	c, a, _, d := finalBoxes(t)
+	change := c.removedWhileDenied()
+	tx := c.storedCallWithoutD()
 	port := c.portOf(d)
 	atA, first := c.statusAt(c.portOf(a), tx.Hash()), c.statusAt(port, tx.Hash())
 	c.answer(d, change, true)
@@ -390,7 +388,7 @@ func TestCorrectedAnswerToANoticeStopsTheGroupsThatItChanges(t *testing.T) {
 	if _, err := d.AnswerNotice(t.Context(), change, true); err != nil {
 		t.Fatal(err)
 	}
-	c.until("the guard has stopped the group", func() bool { c.commit(d); return len(d.Status().Incidents) > 0 })
+	c.untilStopped(d)
 	if _, err := d.servedReceipt(tx); ledger.ReasonOf(err) != ledger.ReasonStopped {
 		t.Error("the node has not refused the changed receipt:", err)
 	}
@@ -399,23 +397,35 @@ func TestCorrectedAnswerToANoticeStopsTheGroupsThatItChanges(t *testing.T) {
 // The operator approves a false notice by mistake, and declines it while the approval is on its way to a block.
 func TestAnswerThatIsCorrectedBeforeTheNextBlockCounts(t *testing.T) {
 	t.Parallel()
-	c, a, _, _ := finalBoxes(t)
-	change := c.claimRemoval(c.contracts[1], abd)
-	c.commit(a)
-	var answers sync.WaitGroup
-	c.delaying(func() {
-		for i, accepts := range []bool{true, false} {
-			answers.Go(func() {
-				if _, err := a.AnswerNotice(t.Context(), change, accepts); err != nil {
-					t.Error(err)
+	for _, hasDeclinedBefore := range []bool{false, true} {
+		t.Run(fmt.Sprint("declined before: ", hasDeclinedBefore), func(t *testing.T) {
+			t.Parallel()
+			c, a, _, _ := finalBoxes(t)
+			change := c.claimRemoval(c.contracts[1], abd)
+			if c.commit(a); hasDeclinedBefore {
+				c.answer(a, change, false)
+			}
+			var answers sync.WaitGroup
+			port := c.portOf(a)
+			vote := func(approves bool) {
+				if answer := port("quorumkit_votePartyChange", fmt.Sprintf(`["%v",%v]`, change, approves)); answer.Get("result").Str == "" {
+					t.Error(approves, answer.Raw)
 				}
-			})
-			c.untilDelayed(i + 1)
-		}
-	})()
-	answers.Wait()
-	c.commit(a)
-	c.untilChange(a, change, ledger.ChangeDeclined)
+			}
+			c.delaying(func() {
+				answers.Go(func() { vote(true) })
+				c.untilDelayed(1)
+				answers.Go(func() { vote(false) })
+				time.Sleep(200 * time.Millisecond) // the second request has no effect to wait for
+			})()
+			answers.Wait()
+			c.untilChange(a, change, ledger.ChangeDeclined)
+		})
+	}
+}
+
+func (c *consortium) untilStopped(x *Node) {
+	c.until("the guard has stopped a group", func() bool { c.commit(x); return x.Status().Reason == ledger.ReasonStopped })
 }
 
 // D declines a true notice by mistake, and its application writes once. Nobody cheats.
@@ -431,13 +441,57 @@ func TestPartyThatHasDeclinedARightfulRemovalCanBeAddedAgain(t *testing.T) {
 	if _, err := d.AnswerNotice(t.Context(), change, true); err != nil {
 		t.Fatal(err)
 	}
-	c.until("the guard has stopped the group", func() bool { c.commit(d); return len(d.Status().Incidents) > 0 })
-	if _, err := d.Acknowledge(t.Context(), d.Status().Incidents[0].ID); err != nil {
-		t.Fatal(err)
+	c.untilStopped(d)
+	for _, incident := range d.Status().Incidents {
+		if _, err := d.Acknowledge(t.Context(), incident.ID); err != nil {
+			t.Fatal(err)
+		}
 	}
 	c.change(c.nodes, "A", adding("D", contract))
 	c.set(d, 0, contract, 1, 7, abd...)
 	c.untilFree(a, b, d)
 	c.wantValue(contract, 0, 42, a, b, d)
 	c.wantValue(contract, 1, 7, a, b, d)
+}
+
+// storedCallWithoutD has A and B run a call from /storeraw on the contract from which they have removed D.
+func (c *consortium) storedCallWithoutD() *types.Transaction {
+	a, data := c.nodes["A"], write(0, 4)
+	tx := c.stored("A", &c.contracts[1], data)
+	if err := a.DeliverStored(c.Context(), tx, &wire.Transaction{Data: data}, "", ab); err != nil {
+		c.Fatal(err)
+	}
+	c.publish(tx)
+	c.commit(c.all()...)
+	c.wantValue(c.contracts[1], 0, 4, a, c.nodes["B"])
+	return tx
+}
+
+// D declines a true notice, and so shows the others' call from /storeraw as failed. Then it corrects its answer. Nobody cheats.
+func TestCorrectedAnswerIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	c, _, _, d := finalBoxes(t)
+	change := c.removedFrom(c.contracts[1], false)
+	c.answer(d, change, false)
+	c.wantOneStatus("the failure, D", "0x0", c.statusAt(c.portOf(d), c.storedCallWithoutD().Hash()))
+	c.answer(d, change, true)
+	if incidents := d.Status().Incidents; len(incidents) != 1 || incidents[0].Kind != ledger.IncidentRewritten {
+		t.Error(incidents)
+	}
+	c.untilFree(c.rebuild("D"))
+	c.wantNoAlarm(c.nodes["D"])
+}
+
+// D pauses its group with A, and claims to have removed A from their contract. The notice also names a contract of A and B, which
+// would wait with the change.
+func TestNoticeThatNamesAContractOfOthersCannotBeApproved(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	_, trifle := c.private(d, 0, nil, box, "A")
+	c.commit(c.all()...)
+	c.withheldWrite(trifle)
+	change := c.claimRemoval(trifle, ad, c.contracts[2])
+	c.commit(a)
+	_, err := a.AnswerNotice(t.Context(), change, true)
+	c.wantError(err, "so it is false")
 }

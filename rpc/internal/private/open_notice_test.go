@@ -146,7 +146,8 @@ func TestRemovedPartyCannotUndoItsRemovalWithALateNotice(t *testing.T) {
 			_, trifle := c.private(d, 0, nil, box, "A")
 			c.commit(c.all()...)
 			if hasNotice {
-				c.withholding("D", honestParties, func() { c.claimRemovalInVain(contract) })
+				// The further address has no contract, so D's own node does not apply the change.
+				c.withholding("D", honestParties, func() { c.claimRemoval(contract, abd, common.MaxAddress) })
 			}
 			request := removing("D", contract)
 			request.KeepChainID = new(bool)
@@ -192,18 +193,6 @@ func TestRemovedPartyCannotUndoItsRemovalWithALateNotice(t *testing.T) {
 			}
 		})
 	}
-}
-
-// claimRemovalInVain is claimRemoval with a further address that has no contract, so that D's own node does not apply the change.
-func (c *consortium) claimRemovalInVain(contract common.Address) {
-	d := c.nodes["D"]
-	p := &wire.Proposal{Contracts: []common.Address{contract, common.MaxAddress}, Before: abd, IsTagged: true}
-	p.Leave = []wire.Departure{{Party: "A", Absent: true}, {Party: "B", Absent: true}}
-	name, _ := statedb.Attach(c.Context(), d.Manager, abd, p.Encode())
-	m := removal(d, abd, ab, []string{"D"}, name)
-	m.Decision.Change = wire.DecodeProposal(p.Encode(), nil).ID(m.Decision.Proposal)
-	c.signedBy(m, "D")
-	c.commit(c.all()...)
 }
 
 // The call names the noticed contract as its sender, and the callee looks at its caller. Nobody cheats.

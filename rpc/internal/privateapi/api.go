@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -46,6 +47,7 @@ type API struct {
 	tables    *lru.Cache[string, *methods.Table]   // of private URLs, by path
 	signers   signers
 	reverts   revertReasons
+	answering sync.Mutex    // is held until an answer to a notice counts, so that a correction is not taken for a repetition
 	async     chan struct{} // has an element for each asynchronous transaction under way
 }
 

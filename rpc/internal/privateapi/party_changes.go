@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -223,6 +224,9 @@ func (api *API) votePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the second argument is true to approve or false to decline")
 	}
 	return api.afterLatestBlock(func(ctx context.Context) (any, error) {
+		api.answering.Lock()
+		unlock := sync.OnceFunc(api.answering.Unlock)
+		defer unlock()
 		known, err := api.PartyChanges()
 		if err != nil {
 			return nil, err
@@ -249,6 +253,7 @@ func (api *API) votePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
 		if options != nil {
 			from = options.From
 		}
+		unlock() // a vote can wait for other parties
 		return api.sendChange(ctx, from, &address, statedb.ExtensionVote(*approves))
 	}), nil
 }

@@ -91,7 +91,7 @@ func (k *Keeper) AnswerNotice(ctx context.Context, address common.Address, accep
 	}
 	if !accepts {
 		return k.publishAnswer(ctx, notices[i], wire.Objection)
-	} else if err := k.checkUnusedSince(ctx, notices[i]); err != nil {
+	} else if err := k.checkApproval(ctx, notices[i]); err != nil {
 		return nil, err
 	}
 	return k.publishAnswer(ctx, notices[i], wire.Acceptance)
@@ -104,27 +104,31 @@ func (k *Keeper) publishAnswer(ctx context.Context, n statedb.Notice, kind uint8
 		answer.Decision.Kind, answer.Decision.Block, answer.Decision.Number = kind, k.Block(), uint64(n.At)
 		hash, err := k.PublishAlone(ctx, &answer)
 		if err == nil {
-			err = k.AwaitChain(ctx, func() bool { return k.Registry.AnswerTo(n).Block >= answer.Decision.Block })
+			err = k.AwaitChain(ctx, func() bool { return k.Registry.AnswerTo(n.Content().Change).Block >= answer.Decision.Block })
 		}
-		if err != nil || k.Registry.AnswerTo(n).Kind == kind {
+		if err != nil || k.Registry.AnswerTo(n.Content().Change).Kind == kind {
 			return &hash, err
 		}
 	}
 }
 
-// checkUnusedSince refuses a first answer that would change results which this node has served. A correction may do that, as the
-// node would otherwise keep a contract for good that it has used alone. The guard then stops the group.
-func (k *Keeper) checkUnusedSince(ctx context.Context, n statedb.Notice) error {
+// checkApproval refuses to accept a notice that names a contract of strangers to its authors, which would wait with the change. It also
+// refuses a first answer that would change served results. A correction may do that, as the node would otherwise keep a contract for
+// good that it has used alone. The guard then stops the group.
+func (k *Keeper) checkApproval(ctx context.Context, n statedb.Notice) error {
 	p, err := k.ProposalOfNotice(ctx, k.manager, n)
 	if p == nil {
 		return cmp.Or(err, errors.New("the change's proposal has not arrived"))
-	} else if n.Answer != 0 {
-		return nil
 	}
 	for _, contract := range p.Contracts {
+		parties, isKnown := k.Contract(contract)
+		if isKnown && !wire.Overlaps(parties, n.Authors()) {
+			isBehind := k.agreement.Check(ctx, ledger.Scope{Addresses: []common.Address{contract}}) // an earlier change may add them
+			return cmp.Or(isBehind, fmt.Errorf("those who have signed the change are no parties of %v, so it is false: decline it", contract))
+		}
 		if _, changed, err := statedb.VersionAt(k.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), math.MaxUint64); err != nil {
 			return err
-		} else if parties, _ := k.Contract(contract); changed > n.At.Block() && slices.Equal(parties, p.Before) {
+		} else if n.Answer == 0 && changed > n.At.Block() && slices.Equal(parties, p.Before) {
 			return fmt.Errorf("this node has run transactions of %v since the change, and an approval would undo them: decline the change; if "+
 				"it is rightful after all, correct that answer with quorumkit_votePartyChange", contract)
 		}

@@ -25,7 +25,7 @@ func (x *Executor) learn(ctx context.Context, b *statedb.Fetched) error {
 		}
 		x.resumeFrom = 1
 		if kind := d.Content().Kind; kind == wire.Acceptance || kind == wire.Objection {
-			if err := x.undoForAnswer(d); err != nil { // first, as the gate lets the old state through once the notice has its answer
+			if err := cmp.Or(x.noteCorrection(d), x.undoForAnswer(d)); err != nil { // first, as the gate lets the old state through once the notice has its answer
 				return evm.Fatal{Cause: err}
 			}
 		}

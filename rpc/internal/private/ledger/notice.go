@@ -3,6 +3,7 @@ package ledger
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -29,6 +30,18 @@ func (x *Executor) undoForAnswer(d *wire.Decided) error {
 		block = wire.Position(d.Content().Number).Block()
 	}
 	return errors.Join(x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(block)), nil, pebble.NoSync), x.undoFrom(block))
+}
+
+// noteCorrection reports an answer that reverses an earlier one. The guard does not see all that changes then, as the failure of a
+// call from /storeraw that nobody has announced is not stored.
+func (x *Executor) noteCorrection(d *wire.Decided) error {
+	answer, block := d.Content(), wire.Position(d.Content().Number).Block()
+	if earlier := x.Registry.AnswerTo(answer.Change).Kind; earlier == 0 || earlier == answer.Kind || d.At.Block() <= x.lastServed.Number {
+		return nil
+	}
+	text := fmt.Sprintf("this node's operator has corrected the answer to the change %v: results of its contracts from block %d on may "+
+		"differ from those that this node has served", statedb.Notice{Decided: d}.Address(), block)
+	return x.note(statedb.Incident{Kind: IncidentRewritten, Block: block, Transaction: d.Transaction, Sender: x.Agreement.OwnerOf(d.Account), Text: text})
 }
 
 // ProposalOfNotice returns the change of a notice, or nil if that has not arrived.

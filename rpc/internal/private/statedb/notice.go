@@ -60,11 +60,11 @@ func (r *Registry) countAnswer(d *wire.Decided) {
 	}
 }
 
-// AnswerTo returns this node's latest answer to a notice, or the zero value.
-func (r *Registry) AnswerTo(n Notice) wire.Decision {
+// AnswerTo returns this node's latest answer to the notice of a change, or the zero value.
+func (r *Registry) AnswerTo(change common.Hash) wire.Decision {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return *cmp.Or(r.answers[n.Content().Change], new(wire.Decided)).Content()
+	return *cmp.Or(r.answers[change], new(wire.Decided)).Content()
 }
 
 // A Notice is a change that has removed this node unasked.
