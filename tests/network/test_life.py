@@ -15,7 +15,7 @@ import pytest
 
 from support.life.steps import Life
 from support.members import NAMES
-from support.releases import PREVIOUS
+from support.releases import FIRST_WITH_TAGS, PREVIOUS
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft"), pytest.mark.timeout(0)]  # each wait has its limit
 
@@ -87,4 +87,4 @@ def test_private_results_outlast_an_upgrade_and_absent_parties(tmp_path):
 def test_members_upgrade_from_the_first_release_with_tags_while_another_joins(tmp_path):
     early = "upgrade:bank go_away:insurer come_back:insurer join:member5"
     late = "upgrade:insurer upgrade:carrier upgrade:auditor go_away:bank come_back:bank restore:carrier:0"
-    live(tmp_path, f"{early} {late}", "92355c00")
+    live(tmp_path, f"{early} {late}", FIRST_WITH_TAGS)

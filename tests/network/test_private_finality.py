@@ -15,13 +15,14 @@ from support.networks import brought_up, eventually, quorumkit
 from support.outages import OUTAGES, write_during
 from support.private_client import STORAGE, Client
 from support.private_contracts import problem_of
+from support.releases import FIRST_WITH_TAGS, release_environment
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
 
 def back_up(member, folder):
     """Returns a function that replaces the stopped member's directory with this backup."""
-    env = {"QUORUMKIT_PASSPHRASE": "these keys guard nothing"}
+    env = {"QUORUMKIT_PASSPHRASE": "these keys guard nothing"} | release_environment(member.release)
     folder.mkdir()
     assert quorumkit("backup", member.path, "--output", folder, env=env).code == 0
 
@@ -86,6 +87,43 @@ def test_restored_node_waits_for_its_party_and_a_lost_payload_is_voided(tmp_path
             assert party.stored(contract, after) == 44
             assert party.receipt(lost["transactionHash"])["status"] == "0x0"
             assert party.receipt(missed["transactionHash"]) == missed
+        carrier.assert_invariants()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+def test_parties_with_two_releases_void_a_lost_payload(tmp_path):
+    with running_members(tmp_path, 3, earlier={"carrier"}, release=FIRST_WITH_TAGS) as (_, insurer, carrier):
+        edit_spec(insurer, "transaction_manager", copies=1)
+        insurer.up("--restart")
+        sender, private = client_of(insurer), {"privateFor": ["carrier"]}
+        contract = sender.deploy(42, **private)["contractAddress"]
+        for value, (first, last) in enumerate([(insurer, carrier), (carrier, insurer)], 43):
+            restore_insurer = back_up(insurer, tmp_path / str(value))
+            carrier.down()
+            lost = sender.receipt(sender.send(to=contract, data=STORAGE.set_data(1), **private))
+            insurer.down()
+            restore_insurer()
+            for member in (insurer, carrier):
+                member.up()
+            decision = waiting_for(first, "void-")
+            first.on_node("votes approve", decision, code=3)
+            first.on_node("votes decline", decision)
+            last.on_node("votes approve", waiting_for(last, decision), code=3)
+            assert "passed" in first.on_node("votes approve", decision).out
+            sender, node = client_of(insurer), client_of(carrier)
+            assert [party.stored(contract, lost) for party in (sender, node)] == [value - 1] * 2
+            after = sender.receipt(sender.send(to=contract, data=STORAGE.set_data(value), **private))
+            for party in (sender, node):
+                assert party.stored(contract, after) == value
+                assert party.receipt(lost["transactionHash"])["status"] == "0x0"
+
+        carrier.down()
+        carrier.release = None
+        carrier.up()
+        carrier.on_node("node repair carrier", "private-state")
+        assert client_of(carrier).stored(contract, after) == 44
+        assert client_of(carrier)("quorumkit_privateStatus")["incidents"] == []
         carrier.assert_invariants()
 
 

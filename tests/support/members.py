@@ -30,16 +30,17 @@ def running_members(
     count: int,
     *,
     earlier: Collection[str] = (),
+    release: str = PREVIOUS,
     engine: dict[str, str] | None = None,
     keys: dict[str, str] | None = None,
     before_last: Callable[[list[RunningNetwork]], None] | None = None,
     **consensus: int,
 ) -> Iterator[list[RunningNetwork]]:
-    """The members in `earlier` run the previous release. `consensus` has fields of the founder's spec. By default, an
+    """The members in `earlier` run the commit `release`. `consensus` has fields of the founder's spec. By default, an
     idle chain gets a block every 60 s. `engine` has fields of every member's spec, and `keys` of those that join.
     `before_last` gets the other members before the last one joins."""
     members = [
-        RunningNetwork(tmp_path / name / "ledger", PREVIOUS if name in earlier else None) for name in NAMES[:count]
+        RunningNetwork(tmp_path / name / "ledger", release if name in earlier else None) for name in NAMES[:count]
     ]
     hosts = [f"127.{100 + os.getpid() % 100}.{os.getpid() // 100 % 250}.{number}" for number in range(11, 15)]
     with contextlib.ExitStack() as stack:

@@ -24,6 +24,8 @@ from support.paths import ROOT
 PREVIOUS = "85bb729df"
 """The newest commit whose nodes must work beside today's."""
 
+FIRST_WITH_TAGS = "92355c00"
+
 _BUILD = """
 from quorumkit.engines.base import installer_of
 from quorumkit.model.engine import engine_profile
