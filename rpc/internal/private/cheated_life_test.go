@@ -39,6 +39,8 @@ import (
 // lives runs more seeds than the usual few: go test ./internal/private -run TestCheats -lives 1000 -timeout 0
 var lives = flag.Uint64("lives", 3, "number of generated lives with cheats, from the seed on")
 
+var asksPort = flag.Bool("port", true, "ask the JSON-RPC port in the lives with cheats, which doubles their time")
+
 func TestCheatsBreakNoPromise(t *testing.T) {
 	t.Parallel()
 	for offset := range *lives {
@@ -66,7 +68,7 @@ const (
 
 type life struct {
 	*indexer
-	indexed    string // the party whose port is asked
+	indexed    string // the party whose port is asked, and whose node is rebuilt in the end
 	cheats     []cheat
 	isExpelled bool
 	groups     [][]string                  // the first parties of each contract
@@ -105,7 +107,7 @@ func newLife(t *testing.T, seed uint64) *life {
 	l.awaitTagsOnly(l.honest()...)
 	l.firstBlock = l.commit(l.all()...)
 	l.signNextStored()
-	l.observe(created)
+	l.observe(l.blockAt(created))
 	l.setRecoveryWait(20 * time.Millisecond) // senders refuse at once
 	return l
 }
@@ -137,10 +139,9 @@ func (l *life) round() {
 	}
 	head := l.commit(l.all()...)
 	l.checkUndisturbed()
-	for block := min(first+1, head); block <= head; block++ {
-		l.observe(block)
-	}
-	l.observe(1 + l.Uint64N(head))
+	blocks := append(l.blocksFrom(min(first+1, head), head), l.blockAt(1+l.Uint64N(head)))
+	l.observe(blocks...)
+	l.askPort(blocks)
 	l.accident()
 }
 
@@ -365,12 +366,16 @@ func (l *life) checkUndisturbed() {
 	}
 }
 
-// observe asks the honest nodes about a block, and checks the first two promises. It returns the number of refusals.
-func (l *life) observe(block uint64) (refusals int) {
-	whole, err := l.chain.Client().BlockByNumber(l.Context(), new(big.Int).SetUint64(block))
-	if err != nil {
-		l.Fatal(err)
+// observe asks the honest nodes about some blocks, and checks the first two promises. It returns the number of refusals.
+func (l *life) observe(blocks ...*types.Block) (refusals int) {
+	for _, block := range blocks {
+		refusals += l.observeBlock(block)
 	}
+	return refusals
+}
+
+func (l *life) observeBlock(whole *types.Block) (refusals int) {
+	block := whole.NumberU64()
 	for _, party := range honestParties {
 		x := l.nodes[party]
 		for _, contract := range l.contracts {
@@ -409,8 +414,13 @@ func (l *life) observe(block uint64) (refusals int) {
 	if l.counts["refused"] += refusals; l.Failed() {
 		l.FailNow()
 	}
-	l.ask(l.indexed, false, whole)
 	return refusals
+}
+
+func (l *life) askPort(blocks []*types.Block) {
+	if *asksPort {
+		l.ask(l.indexed, false, blocks...)
+	}
 }
 
 func (n *network) awaitTagsOnly(executors ...*Node) {
@@ -533,21 +543,20 @@ func (l *life) checkWrite(party string, contract common.Address, parties []strin
 
 // checkRebuild checks the fourth promise, on a node that has meanwhile got all that the cheats have withheld.
 func (l *life) checkRebuild() {
-	observeAll := func() {
+	observeAll := func() []*types.Block {
 		l.untilFree(l.honest()...)
-		for block := range l.nodes["A"].Block() {
-			if refusals := l.observe(block + 1); refusals > 0 {
-				l.Fatalf("%d refusals for block %d", refusals, block+1)
-			}
+		blocks := l.blocksFrom(1, l.nodes["A"].Block())
+		if refusals := l.observe(blocks...); refusals > 0 {
+			l.Fatal(refusals, "questions are refused in the end")
 		}
+		return blocks
 	}
 	observeAll()
-	party := oneOf(l.consortium, honestParties)
 	for _, cheat := range l.cheating() {
-		l.deliver(cheat, party)
+		l.deliver(cheat, l.indexed)
 	}
-	l.rebuild(party)
-	observeAll()
+	l.rebuild(l.indexed)
+	l.askPort(observeAll())
 }
 
 // checkGuard changes a payload in a node's store, as a fault of the protocol might, and has the node run its blocks again.

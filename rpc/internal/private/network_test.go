@@ -375,6 +375,22 @@ func (n *network) commit(executors ...*Node) uint64 {
 	return block
 }
 
+func (n *network) blockAt(number uint64) *types.Block {
+	n.Helper()
+	block, err := n.chain.Client().BlockByNumber(n.Context(), new(big.Int).SetUint64(number))
+	if err != nil {
+		n.Fatal(err)
+	}
+	return block
+}
+
+func (n *network) blocksFrom(first, last uint64) (all []*types.Block) {
+	for number := first; number <= last; number++ {
+		all = append(all, n.blockAt(number))
+	}
+	return all
+}
+
 func (n *network) wait(x *Node, block uint64) {
 	n.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), rpctest.Patience)

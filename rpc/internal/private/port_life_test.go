@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"math/big"
 	"slices"
 	"testing"
 
@@ -108,15 +107,10 @@ func (l *portLife) sendAndAsk() {
 			l.private(x, 0, &contract, data, parties...)
 		}
 	}
-	for number := l.commit(l.all()...); number > first; number-- {
-		block, err := l.chain.Client().BlockByNumber(l.Context(), new(big.Int).SetUint64(number))
-		if err != nil {
-			l.Fatal(err)
-		}
-		l.blocks = append(l.blocks, block)
-		for _, party := range l.parties {
-			l.ask(party, party != l.noticed, block)
-		}
+	blocks := l.blocksFrom(first+1, l.commit(l.all()...))
+	l.blocks = append(l.blocks, blocks...)
+	for _, party := range l.parties {
+		l.ask(party, party != l.noticed, blocks...)
 	}
 }
 
