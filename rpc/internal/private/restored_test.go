@@ -290,15 +290,17 @@ func TestLostNarrowVoteCoversAChange(t *testing.T) {
 	}
 }
 
-// The network is restored twice from one backup. Between the two, A's operator votes twice before the chain has a new block.
-func TestSecondRestoreFromOneBackup(t *testing.T) {
+// The network is restored three times from one backup. Before the last time, A's operator votes twice while the chain has no new block.
+func TestRepeatedRestoresFromOneBackup(t *testing.T) {
 	t.Parallel()
 	c, _, _, d := finalBoxes(t)
 	paid := c.withheldWrite(c.boxWithSilentCheat(d))
 	saved := c.commit(c.all()...)
 	c.backUp("A")
-	c.commit()
-	c.goBack(saved)
+	for range 2 {
+		c.commit()
+		c.goBack(saved)
+	}
 	a := c.nodes["A"]
 	c.wait(a, saved)
 	offer, _ := a.Offer(wire.PartiesHash(ad))

@@ -97,16 +97,22 @@ func (k *Keeper) AnswerNotice(ctx context.Context, address common.Address, accep
 	return k.publishAnswer(ctx, notices[i], wire.Acceptance)
 }
 
-// publishAnswer returns when an answer counts. Of two answers that name the same block only the first does, so the other is sent again.
+// publishAnswer returns when an answer counts, or a later one has overtaken it. Of two answers that name the same block only the first
+// counts, so the other is sent again.
 func (k *Keeper) publishAnswer(ctx context.Context, n statedb.Notice, kind uint8) (*common.Hash, error) {
+	answer := wire.Motion{Decision: *n.Content(), Parties: n.Motion.Parties}
+	own, latest := &answer.Decision, func() wire.Decision { return k.Registry.AnswerTo(n.Content().Change) }
+	own.Kind, own.Number = kind, uint64(n.At)
 	for {
-		answer := wire.Motion{Decision: *n.Content(), Parties: n.Motion.Parties}
-		answer.Decision.Kind, answer.Decision.Block, answer.Decision.Number = kind, k.Block(), uint64(n.At)
+		// The last answer may have undone blocks, and this one must name a later block than that did.
+		if err := k.AwaitChain(ctx, func() bool { own.Block = k.Block(); return own.Block > latest().Block }); err != nil {
+			return nil, err
+		}
 		hash, err := k.PublishAlone(ctx, &answer)
 		if err == nil {
-			err = k.AwaitChain(ctx, func() bool { return k.Registry.AnswerTo(n.Content().Change).Block >= answer.Decision.Block })
+			err = k.AwaitChain(ctx, func() bool { return latest().Block >= own.Block })
 		}
-		if err != nil || k.Registry.AnswerTo(n.Content().Change).Kind == kind {
+		if counted := latest(); err != nil || counted.Kind == kind || counted.Block > own.Block {
 			return &hash, err
 		}
 	}

@@ -121,7 +121,7 @@ func (x *Executor) promiseForOldSteps(r *blockRun) error {
 // number, as an earlier restore from the same backup has begun with the same votes.
 func (x *Executor) promiseFrom(group common.Hash, votes statedb.Ballot, first wire.Position, last uint64) error {
 	promised := statedb.Promise{
-		Number: votes.Number + uint64(time.Now().UnixMilli()), Span: wire.Span{First: first, Last: wire.PositionOf(last, wire.LastStep)},
+		Number: max(votes.Number+1, uint64(time.Now().UnixMicro())), Span: wire.Span{First: first, Last: wire.PositionOf(last, wire.LastStep)},
 		Served: votes.Served,
 	}
 	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.PromiseKey, group[:]), promised, pebble.Sync))
