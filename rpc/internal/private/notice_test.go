@@ -495,3 +495,24 @@ func TestNoticeThatNamesAContractOfOthersCannotBeApproved(t *testing.T) {
 	_, err := a.AnswerNotice(t.Context(), change, true)
 	c.wantError(err, "so it is false")
 }
+
+// D's operator takes a true notice for false, and so declines it, and removes its authors. Nobody cheats.
+func TestAnswerCanBeCorrectedAfterTheAuthorsWereRemoved(t *testing.T) {
+	t.Parallel()
+	c, _, _, d := finalBoxes(t)
+	contract := c.contracts[1]
+	notice := c.removedFrom(contract, false)
+	c.answer(d, notice, false)
+	for _, party := range ab {
+		c.takeAway(party)
+		c.edit(party, hasLeft, d)
+	}
+	c.change(map[string]*Node{"D": d}, "D", wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: ab, KeepChainID: new(bool)})
+	for _, party := range ab {
+		c.edit(party, isAllowed, d)
+	}
+	c.answer(d, notice, true)
+	if parties, _ := d.Contract(contract); !slices.Equal(parties, ab) {
+		t.Error("the contract has the parties", parties)
+	}
+}

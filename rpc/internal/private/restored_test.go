@@ -1,6 +1,7 @@
 package private
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"os"
@@ -311,6 +312,39 @@ func TestRepeatedRestoresFromOneBackup(t *testing.T) {
 	c.stores["A"] = c.copyOf(c.backups["A"].store)
 	c.goBack(saved)
 	a = c.nodes["A"]
+	c.deliver("D", "A")
+	c.untilSucceeded(a, paid)
+	c.takeAway("D")
+	c.castByD(*offer.Motion, 100)
+	land()
+	c.wantStoredStatus(a, paid, 1)
+}
+
+// A's backup is made while it builds its private state again, so that is older than its journal. A then votes, and the network is
+// restored and loses the vote. D delivers the payload only after A has caught up, and then publishes the vote again.
+func TestLostVoteAfterABackupDuringARepair(t *testing.T) {
+	t.Parallel()
+	c, _, _, d := finalBoxes(t)
+	contract := c.boxWithSilentCheat(d)
+	c.backUp("A")
+	store := c.copyOf(c.backups["A"].store)
+	paid := c.withheldWrite(contract)
+	c.commit(c.all()...)
+	c.backUp("A")
+	saved := c.commit(c.all()...)
+	offer, _ := c.nodes["A"].Offer(wire.PartiesHash(ad))
+	land := c.voteInPool(c.nodes["A"])
+	c.commit()
+
+	journal := store + statedb.JournalSuffix
+	if err := errors.Join(os.RemoveAll(journal), os.Rename(c.backups["A"].store+statedb.JournalSuffix, journal)); err != nil {
+		t.Fatal(err)
+	}
+	c.stores["A"] = store
+	c.goBack(saved)
+	a := c.nodes["A"]
+	c.commit(a)
+	c.wantHeld(contract, a)
 	c.deliver("D", "A")
 	c.untilSucceeded(a, paid)
 	c.takeAway("D")

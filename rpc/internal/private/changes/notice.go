@@ -128,7 +128,10 @@ func (k *Keeper) checkApproval(ctx context.Context, n statedb.Notice) error {
 	}
 	for _, contract := range p.Contracts {
 		parties, isKnown := k.Contract(contract)
-		if isKnown && !wire.Overlaps(parties, n.Authors()) {
+		then, err := statedb.NewState(k.Store.Db, n.At.Block()-1).Account(contract)
+		if err != nil {
+			return err
+		} else if isKnown && !wire.Overlaps(parties, n.Authors()) && (then == nil || then.Parties != wire.PartiesHash(p.Before)) {
 			isBehind := k.agreement.Check(ctx, ledger.Scope{Addresses: []common.Address{contract}}) // an earlier change may add them
 			return cmp.Or(isBehind, fmt.Errorf("those who have signed the change are no parties of %v, so it is false: decline it", contract))
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -76,13 +77,18 @@ func (x *Executor) promiseLostVotes(ctx context.Context, last uint64) error {
 	if err != nil {
 		return err
 	}
-	for _, group := range x.Registry.Opened() {
+	waits, err := x.Journal.FirstWaits(x.Head.Number+1, last) // the state is behind the journal if it was copied during a repair
+	if err != nil {
+		return err
+	}
+	others := wire.Without(x.Registry.Opened(), slices.Collect(maps.Keys(waits))...)
+	for _, group := range slices.AppendSeq(others, maps.Keys(waits)) {
 		votes, err := x.Ballot(group, identity.Keys)
 		if err != nil {
 			return err
 		}
 		// The state may be newer than the chain, and then has the votes themselves.
-		firsts := append(votes.FirstsAfter(last), x.holds[group].At, votes.Open.First)
+		firsts := append(votes.FirstsAfter(last), x.holds[group].At, votes.Open.First, wire.PositionOf(waits[group], 0))
 		if !votes.IsVoid(votes.Promised.First) {
 			firsts = append(firsts, votes.Promised.First)
 		}

@@ -148,6 +148,22 @@ func (j *Journal) Reopen(batch *pebble.Batch, from uint64, isForgotten func(Serv
 	return first, err
 }
 
+// FirstWaits returns the first block of a range in which each group waits, or has waited until after the range.
+func (j *Journal) FirstWaits(from, to uint64) (map[common.Hash]uint64, error) {
+	firsts := map[common.Hash]uint64{}
+	err := Each(j.Db, Key(ServedBlockKey), Key(ServedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
+		var entry ServedBlock
+		block, err := binary.BigEndian.Uint64(at[1:]), rlp.DecodeBytes(value, &entry)
+		for _, each := range entry.Groups {
+			if block <= to && (each.IsOpen || each.WrittenAt > to) {
+				firsts[each.Group] = cmp.Or(firsts[each.Group], block)
+			}
+		}
+		return block < to, err
+	})
+	return firsts, j.Blame(err)
+}
+
 // HasServed reports whether the journal has the result of a group's step.
 func (j *Journal) HasServed(group common.Hash, at wire.Position) (bool, error) {
 	var entry ServedBlock
