@@ -35,6 +35,9 @@ func (r *blockRun) runDecidedChange(d *wire.Decided) error {
 		At: change.Step(), Transaction: d.Transaction, Account: d.Account,
 		Before: d.Motion.Flagged(wire.FlagBefore), After: d.Motion.Flagged(wire.FlagAfter),
 	}
+	if d.Content().Kind == wire.Acceptance {
+		step.Authors = wire.Without(d.Motion.Voters(), d.Own...)
+	}
 	for _, group := range step.Concerned() {
 		if g := r.Registry.Standing(group); g.WasOpened() && g.OpenedAt < r.block.Number() {
 			step.Groups = append(step.Groups, group)

@@ -29,7 +29,7 @@ func (all waitingChanges) Precede(p *wire.Proposal) bool {
 func (all waitingChanges) MayTake(a common.Address, t *wire.Transaction) bool {
 	return slices.ContainsFunc(all, func(change FirstWait) bool {
 		remaining := wire.Without(change.Before, wire.Without(change.Before, change.After...)...)
-		return change.Names(a) && !statedb.Refutes(t, a, remaining)
+		return change.Names(a) && !change.IsNotice() && !statedb.Refutes(t, a, remaining)
 	})
 }
 

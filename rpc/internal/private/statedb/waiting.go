@@ -37,10 +37,14 @@ type Waiting struct {
 	After     []string         `rlp:"optional"`
 	Contracts []common.Address `rlp:"optional"` // sorted; empty while the proposal is missing
 	Origin    common.Hash      `rlp:"optional"` // of the group, if that moves with them
+	Authors   []string         `rlp:"optional"` // of a notice that this node has accepted; no other party has checked its contracts
 }
 
 // LacksText reports whether the step is a change of parties whose proposal is missing. It may then name anything.
 func (w Waiting) LacksText() bool { return len(w.After) > 0 && len(w.Contracts) == 0 }
+
+// IsNotice reports whether the step is an accepted notice, which gives this node no contract.
+func (w Waiting) IsNotice() bool { return len(w.Authors) > 0 }
 
 // Concerns reports whether the step takes contracts from some parties, or gives them any.
 func (w Waiting) Concerns(parties []string) bool {
@@ -71,6 +75,9 @@ func (w Waiting) Names(contract common.Address) bool {
 // MayReplace reports whether a change concerns this node's copy of a contract with some parties. Otherwise the copy only has the
 // same address, as a dishonest member can offer a contract at any address.
 func (w Waiting) MayReplace(parties []string) bool {
+	if w.IsNotice() {
+		return wire.Overlaps(parties, w.Authors)
+	}
 	return wire.Overlaps(parties, w.Before) || slices.Equal(parties, w.After)
 }
 
