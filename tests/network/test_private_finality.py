@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -173,11 +174,23 @@ def test_repairs_never_go_back_in_time_and_a_removed_party_decides(tmp_path):
         for member in (bank, insurer):
             member.on_node("members allow carrier")
         decision = waiting_for(carrier, "parties-")
-        assert "approve only if they had denied it" in carrier.on_node("votes").out
+        assert "approve if they had denied it" in carrier.on_node("votes").out
         with pytest.raises(RpcError, match="approve or decline the change"):
             node.send(to=private, data=STORAGE.set_data(3), privateFor=["bank"])
-        carrier.on_node("votes approve", decision)
+        carrier.on_node("votes decline", decision)
+        node.receipt(node.send(to=private, data=STORAGE.set_data(3), privateFor=["bank"]))
+        (change,) = re.findall(r"quorumkit private approve (\w+)", problem_of(carrier, "removal_disputed")["remedy"])
+        carrier.on_node("private approve", change)
+
+        def incidents():
+            return node("quorumkit_privateStatus")["incidents"]
+
+        eventually(lambda: {each["kind"] for each in incidents()} == {"rewritten", "differs"}, "the undone write")
+        for each in incidents():
+            carrier.on_node("private acknowledge", each["id"])
+        assert node.stored(private, last) == 2
         assert [each["state"] for each in node("quorumkit_privateContracts") if each["address"] == private] == ["left"]
+
         carrier.assert_invariants()
 
 

@@ -107,6 +107,7 @@ def test_private_groups():
         "held": [{"since": 0, "text": "a payload is missing"}],
         "incidents": [incident | {"kind": "left_out"}, incident | {"kind": "rewritten"}],
         "failing": ["a vote fails"],
+        "disputes": [{"change": "0x" + "ab" * 20, "text": "the copies may differ"}],
         "notFinal": [{"outdated": [], "text": "bank has not signed"}],
         "lacking": [{"name": "bank", "payloads": 2, "since": 0}],
     }
@@ -115,6 +116,7 @@ def test_private_groups():
     assert_ends("party_left_out", during, after)
     assert_ends("results_rewritten", during, after)
     assert_ends("hand_over_fails", during, after)
+    assert_ends("removal_disputed", during, after)
     assert_ends("not_final", during, after)
     assert_ends("payloads_lacking", during, after)
 

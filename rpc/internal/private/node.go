@@ -40,7 +40,10 @@ func Open(settings ledger.Settings) (*Node, error) {
 
 // Status returns the node's progress and problems.
 func (n *Node) Status() Status {
-	status := Status{Progress: n.Progress(), Held: n.DescribeHolds(), NotFinal: n.DescribeNotFinal(), Lacking: []Lacking{}, Failing: n.Failing()}
+	status := Status{
+		Progress: n.Progress(), Held: n.DescribeHolds(), NotFinal: n.DescribeNotFinal(), Lacking: []Lacking{}, Failing: n.Failing(),
+		Disputes: n.Disputes(),
+	}
 	for _, m := range n.Manager.LastIdentity().Members {
 		if m.IsMember && m.Lacks > 0 {
 			status.Lacking = append(status.Lacking, Lacking{m.Key, n.Manager.Names(m.Key)[0], m.Lacks, int64(m.LacksSince)})
@@ -73,6 +76,7 @@ type Status struct {
 	NotFinal []changes.NotFinal `json:"notFinal"`
 	Lacking  []Lacking          `json:"lacking"`
 	Failing  []string           `json:"failing"` // changes of parties and votes that keep failing
+	Disputes []changes.Dispute  `json:"disputes"`
 }
 
 // Lacking is a member that has not confirmed some of this node's payloads.

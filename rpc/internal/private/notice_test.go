@@ -229,7 +229,7 @@ func TestApprovalGoesToTheNoticeThatTheOperatorHasSeen(t *testing.T) {
 // claimRemoval has D claim that it has removed all other parties from a contract. All such claims have one proposal address.
 func (c *consortium) claimRemoval(contract common.Address, parties []string, further ...common.Address) (notice common.Address) {
 	d, absent := c.nodes["D"], wire.Without(parties, "D")
-	p := &wire.Proposal{Contracts: append(further, contract), Before: parties, IsTagged: true}
+	p := &wire.Proposal{Contracts: append([]common.Address{contract}, further...), Before: parties, IsTagged: true}
 	slices.SortFunc(p.Contracts, common.Address.Cmp)
 	for _, party := range absent {
 		p.Leave = append(p.Leave, wire.Departure{Party: party, Absent: true})
@@ -482,18 +482,28 @@ func TestCorrectedAnswerIsReportedOnce(t *testing.T) {
 	c.wantNoAlarm(c.nodes["D"])
 }
 
-// D pauses its group with A, and claims to have removed A from their contract. The notice also names a contract of A and B, which
-// would wait with the change.
-func TestNoticeThatNamesAContractOfOthersCannotBeApproved(t *testing.T) {
+// D pauses its group with A, and claims to have removed A from their contract. The notice also names a contract of A and B, and the
+// address of their next one. A's operator approves it.
+func TestApprovedNoticePausesNoContractOfOthers(t *testing.T) {
 	t.Parallel()
-	c, a, _, d := finalBoxes(t)
+	c, a, b, d := finalBoxes(t)
 	_, trifle := c.private(d, 0, nil, box, "A")
 	c.commit(c.all()...)
 	c.withheldWrite(trifle)
-	change := c.claimRemoval(trifle, ad, c.contracts[2])
+	others := []common.Address{c.contracts[2], crypto.CreateAddress(c.account(2), c.nonces[c.account(2)])}
+	change := c.claimRemoval(trifle, ad, others...)
 	c.commit(a)
-	_, err := a.AnswerNotice(t.Context(), change, true)
-	c.wantError(err, "so it is false")
+	if _, err := a.AnswerNotice(t.Context(), change, true); err != nil {
+		t.Fatal(err)
+	}
+	c.private(b, 2, nil, box, "A")
+	c.commit(a, b)
+	for _, contract := range others {
+		tx := c.set(b, 0, contract, 0, 5, ab...)
+		c.commit(a, b)
+		c.wantReceipt(tx, "", a, b)
+		c.wantValue(contract, 0, 5, a, b)
+	}
 }
 
 // D's operator takes a true notice for false, and so declines it, and removes its authors. Nobody cheats.
@@ -515,4 +525,51 @@ func TestAnswerCanBeCorrectedAfterTheAuthorsWereRemoved(t *testing.T) {
 	if parties, _ := d.Contract(contract); !slices.Equal(parties, ab) {
 		t.Error("the contract has the parties", parties)
 	}
+}
+
+// D keeps the text of a false notice back, until B has left the contract and A has written to it.
+func TestFirstAnswerCannotUndoAChangeAndAWrite(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	contract := c.contracts[1]
+	c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	var change common.Address
+	c.withholding("D", honestParties, func() { change = c.claimRemoval(contract, abd) })
+	c.commit(c.all()...)
+	// All three agree that B leaves. The record is made by hand, as D's unchanged node has applied its own claim.
+	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: abd, IsTagged: true, Leave: []wire.Departure{{Party: "B"}}}
+	name, _ := statedb.Attach(t.Context(), a.Manager, abd, p.Encode())
+	m := removal(d, abd, nil, ad, name)
+	m.Decision.Change = wire.DecodeProposal(p.Encode(), nil).ID(m.Decision.Proposal)
+	c.signedBy(m, abd...)
+	c.commit(c.all()...)
+	paid := c.set(a, 0, contract, 0, 42, ad...)
+	c.commit(c.all()...)
+	c.wantReceipt(paid, "", a)
+	c.deliver("D", "A")
+	_, err := a.AnswerNotice(t.Context(), change, true)
+	c.wantError(err, "an approval would undo them")
+}
+
+func TestDeclinedRemovalIsADisputeUntilItsAuthorsAreDeniedOrItIsApproved(t *testing.T) {
+	t.Parallel()
+	c, _, _, d := finalBoxes(t)
+	change := c.removedWhileDenied()
+	want := func(count int) {
+		t.Helper()
+		if all := d.Status().Disputes; len(all) != count || count > 0 && all[0].Change != change {
+			t.Error(all)
+		}
+	}
+	want(0)
+	c.answer(d, change, false)
+	want(1)
+	c.edit("A", hasLeft, d)
+	want(1)
+	c.edit("B", hasLeft, d)
+	want(0)
+	c.edit("A", isAllowed, d)
+	c.answer(d, change, true)
+	want(0)
 }

@@ -331,7 +331,8 @@ def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False, has_w
 def approve(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) -> None:
     """Approve a change of parties that another operator proposed. `quorumkit private list` shows its address.
 
-    `quorumkit votes approve` does the same by id. The exit code is 3 while further approvals are missing.
+    `quorumkit votes approve` does the same by id. The exit code is 3 while further approvals are missing. If you have
+    declined your node's removal by mistake, this command corrects that.
 
     \b
     quorumkit private approve 0x6c7e…

@@ -100,6 +100,12 @@ OF_THE_NODE: Mapping[str, Kind] = {
         is_confidential=True,
         checklist="private",
     ),
+    "removal_disputed": Kind(
+        "it has declined its removal from a private contract, and those who have removed it are still parties",
+        invariant="private",
+        is_confidential=True,
+        checklist="private",
+    ),
     "hand_over_fails": Kind(
         "a hand-over or another decision of a private group keeps failing",
         invariant="private",

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 
@@ -91,7 +92,7 @@ func (k *Keeper) AnswerNotice(ctx context.Context, address common.Address, accep
 	}
 	if !accepts {
 		return k.publishAnswer(ctx, notices[i], wire.Objection)
-	} else if err := k.checkApproval(ctx, notices[i]); err != nil {
+	} else if err := k.checkUnusedSince(ctx, notices[i]); err != nil {
 		return nil, err
 	}
 	return k.publishAnswer(ctx, notices[i], wire.Acceptance)
@@ -118,29 +119,46 @@ func (k *Keeper) publishAnswer(ctx context.Context, n statedb.Notice, kind uint8
 	}
 }
 
-// checkApproval refuses to accept a notice that names a contract of strangers to its authors, which would wait with the change. It also
-// refuses a first answer that would change served results. A correction may do that, as the node would otherwise keep a contract for
-// good that it has used alone. The guard then stops the group.
-func (k *Keeper) checkApproval(ctx context.Context, n statedb.Notice) error {
+// checkUnusedSince refuses a first answer that would change results which this node has served. A correction may do that, as the
+// node would otherwise keep a contract for good that it has used alone. The guard then stops the group.
+func (k *Keeper) checkUnusedSince(ctx context.Context, n statedb.Notice) error {
 	p, err := k.ProposalOfNotice(ctx, k.manager, n)
 	if p == nil {
 		return cmp.Or(err, errors.New("the change's proposal has not arrived"))
 	}
 	for _, contract := range p.Contracts {
-		parties, isKnown := k.Contract(contract)
-		then, err := statedb.NewState(k.Store.Db, n.At.Block()-1).Account(contract)
-		if err != nil {
-			return err
-		} else if isKnown && !wire.Overlaps(parties, n.Authors()) && (then == nil || then.Parties != wire.PartiesHash(p.Before)) {
-			isBehind := k.agreement.Check(ctx, ledger.Scope{Addresses: []common.Address{contract}}) // an earlier change may add them
-			return cmp.Or(isBehind, fmt.Errorf("those who have signed the change are no parties of %v, so it is false: decline it", contract))
-		}
 		if _, changed, err := statedb.VersionAt(k.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), math.MaxUint64); err != nil {
 			return err
-		} else if n.Answer == 0 && changed > n.At.Block() && slices.Equal(parties, p.Before) {
+		} else if n.Answer == 0 && changed > n.At.Block() {
 			return fmt.Errorf("this node has run transactions of %v since the change, and an approval would undo them: decline the change; if "+
-				"it is rightful after all, correct that answer with quorumkit_votePartyChange", contract)
+				"it is rightful after all, correct that answer with `quorumkit private approve %v`", contract, n.Address())
 		}
 	}
 	return nil
+}
+
+// A Dispute is a removal that this node has declined, while those who have signed it are still members and parties. Either they cheat,
+// or they have gone on without this node. They send it no digests then, so nothing else would show the difference.
+type Dispute struct {
+	Change common.Address `json:"change"`
+	Text   string         `json:"text"`
+}
+
+// Disputes returns the present disputes. It has none while the transaction manager fails, which the node reports by itself.
+func (c *Changes) Disputes() []Dispute {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	identity, all := c.manager.LastIdentity(), []Dispute{}
+	declined, _ := c.readNotices(ctx, func(n statedb.Notice) bool { return n.Answer == wire.Objection })
+	for _, change := range declined {
+		members := slices.DeleteFunc(slices.Clone(change.Approved), func(party string) bool { return !identity.IsMember(identity.PresentKey(party)) })
+		if i := slices.IndexFunc(change.Contracts, func(contract common.Address) bool {
+			parties, _ := c.Contract(contract)
+			return wire.Overlaps(parties, identity.Keys) && wire.Overlaps(parties, members)
+		}); i >= 0 {
+			const text = "this node has declined its removal from %v, so its copy may differ from that of %s"
+			all = append(all, Dispute{change.Address, fmt.Sprintf(text, change.Contracts[i], c.manager.ListNames(members))})
+		}
+	}
+	return all
 }

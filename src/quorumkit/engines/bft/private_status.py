@@ -84,6 +84,9 @@ def group_problems(status: Mapping[str, Any], *, now: float) -> Iterator[Problem
             yield Problem("party_left_out", each["text"], remedy)
         else:
             yield Problem("results_rewritten", each["text"], remedy)
+    for each in (status.get("disputes") or [])[:_MAX_LISTED]:
+        remedy = f"if they had denied this node, run `quorumkit private approve {each['change']}`"
+        yield Problem("removal_disputed", each["text"], f"{remedy}; otherwise deny them, and remove them")
     for text in _first(status.get("failing") or []):
         yield Problem("hand_over_fails", text, "the node keeps trying; see `quorumkit private list`")
     not_final = sorted(status.get("notFinal") or (), key=lambda each: not each["outdated"])

@@ -433,7 +433,7 @@ async def _propose_and_approve(clients: Connections, step: Step) -> PartyChange:
 async def vote(
     clients: Connections, address: str, progress: Progress, *, approves: bool, dry_run: bool = False
 ) -> PartyChange:
-    """Approves an open change for all voters among `clients`, or declines it.
+    """Approves an open change for all voters among `clients`, or declines it. It also corrects the answer to a notice.
 
     Raises:
         UsageError: the nodes know no such change.
@@ -448,22 +448,37 @@ async def vote(
             f"{address} is not a change that the nodes here vote on",
             hint="quorumkit private list",
         )
-    if proposal.state != "open" and approves != (proposal.state in ("approved", "done")):
+    is_reversed = proposal.state != "open" and approves != (proposal.state in ("approved", "done"))
+    if is_reversed and not proposal.notice:
         raise _ended(address, proposal.state)
     missing = tuple(party for party in proposal.missing if approves and party.key not in clients.nodes.tm_keys.values())
     change = PartyChange(
         proposal.contracts, proposal.before, proposal.after, missing, address, proposal.warnings, proposal.group
     )
-    if dry_run or proposal.state not in _UNDER_WAY:
+    if dry_run or not (is_reversed or proposal.state in _UNDER_WAY):
         return change
     progress("voting")
     async with time_limit(clients):
+        if is_reversed:
+            await _correct_answer(clients, proposal, approves=approves)
+            return change
+
         motion = PartyMotion.of(clients, proposal)
         if approves:
             await fund_voters(clients, [*{*proposal.before, *proposal.after}])
             return replace(change, missing=await motion.approve_all())
         await motion.decline(await motion.tally())
     return change
+
+
+async def _correct_answer(clients: Connections, notice: Proposal, *, approves: bool) -> None:
+    """Answers a notice again on the nodes that have it. A party that has left by its own consent has none."""
+    for party in {*notice.before} - {*notice.after}:
+        for name in _connected(clients, [party]):
+            known = await call_party(clients, name, "quorumkit_partyChanges", {"progressOf": notice.address})
+            if any(each["address"].lower() == notice.address.lower() for each in known):
+                await fund_voters(clients, [party])
+                await call_party(clients, name, "quorumkit_votePartyChange", notice.address, approves)
 
 
 class PartyMotion(Motion):
@@ -493,7 +508,7 @@ class PartyMotion(Motion):
             subject = f"import {contracts} for {listed(proposal.after)} (`migrate` approves that)"
         if proposal.notice:
             voters, absent = [], listed(proposal.missing)
-            subject += f", which the others have done without {absent}; approve only if they had denied it"
+            subject += f", which the others have done without {absent}; approve if they had denied it, and only then"
         return cls(clients, proposal.address, [*voters, *proposal.missing], subject)
 
     async def tally(self) -> Tally:
