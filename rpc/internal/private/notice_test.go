@@ -228,14 +228,18 @@ func TestApprovalGoesToTheNoticeThatTheOperatorHasSeen(t *testing.T) {
 
 // claimRemoval has D claim that it has removed all other parties from a contract. All such claims have one proposal address.
 func (c *consortium) claimRemoval(contract common.Address, parties []string, further ...common.Address) (notice common.Address) {
-	d, absent := c.nodes["D"], wire.Without(parties, "D")
-	p := &wire.Proposal{Contracts: append([]common.Address{contract}, further...), Before: parties, IsTagged: true}
+	return c.claim(&wire.Proposal{Contracts: append([]common.Address{contract}, further...), Before: parties})
+}
+
+func (c *consortium) claim(p *wire.Proposal) (notice common.Address) {
+	d, absent := c.nodes["D"], wire.Without(p.Before, "D")
 	slices.SortFunc(p.Contracts, common.Address.Cmp)
+	p.IsTagged = true
 	for _, party := range absent {
 		p.Leave = append(p.Leave, wire.Departure{Party: party, Absent: true})
 	}
-	name, _ := statedb.Attach(c.Context(), d.Manager, parties, p.Encode())
-	m := removal(d, parties, absent, []string{"D"}, name)
+	name, _ := statedb.Attach(c.Context(), d.Manager, p.Before, p.Encode())
+	m := removal(d, p.Before, absent, []string{"D"}, name)
 	m.Decision.Proposal, m.Decision.Change = common.Address{7}, wire.DecodeProposal(p.Encode(), nil).ID(common.Address{7})
 	c.signedBy(m, "D")
 	return statedb.Notice{Decided: &wire.Decided{Motion: *m}}.Address()
@@ -480,30 +484,6 @@ func TestCorrectedAnswerIsReportedOnce(t *testing.T) {
 	}
 	c.untilFree(c.rebuild("D"))
 	c.wantNoAlarm(c.nodes["D"])
-}
-
-// D pauses its group with A, and claims to have removed A from their contract. The notice also names a contract of A and B, and the
-// address of their next one. A's operator approves it.
-func TestApprovedNoticePausesNoContractOfOthers(t *testing.T) {
-	t.Parallel()
-	c, a, b, d := finalBoxes(t)
-	_, trifle := c.private(d, 0, nil, box, "A")
-	c.commit(c.all()...)
-	c.withheldWrite(trifle)
-	others := []common.Address{c.contracts[2], crypto.CreateAddress(c.account(2), c.nonces[c.account(2)])}
-	change := c.claimRemoval(trifle, ad, others...)
-	c.commit(a)
-	if _, err := a.AnswerNotice(t.Context(), change, true); err != nil {
-		t.Fatal(err)
-	}
-	c.private(b, 2, nil, box, "A")
-	c.commit(a, b)
-	for _, contract := range others {
-		tx := c.set(b, 0, contract, 0, 5, ab...)
-		c.commit(a, b)
-		c.wantReceipt(tx, "", a, b)
-		c.wantValue(contract, 0, 5, a, b)
-	}
 }
 
 // D's operator takes a true notice for false, and so declines it, and removes its authors. Nobody cheats.

@@ -88,7 +88,7 @@ func (r *Reader) judgeReads(g *evm.Overlay, block uint64, began waits) error {
 			mayAlter := wire.IsSubset(t.Parties, change.After)
 			if contract != nil {
 				parties := r.Registry.Standing(contract.Parties).Parties // nil for a contract that this node has left
-				mayAlter = parties == nil || change.MayReplace(parties)
+				mayAlter = parties == nil && !change.IsNotice() || change.MayReplace(parties)
 			}
 			if mayAlter && change.Covers(block) && change.Names(address) {
 				return r.agreement.ErrHeld(change)

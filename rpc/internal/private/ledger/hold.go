@@ -43,7 +43,8 @@ func (all waitingChanges) HaveBefore(at wire.Position, p *wire.Proposal) bool {
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.
 func (l *Ledger) changeOf(a common.Address, block uint64) (FirstWait, bool) {
 	for _, change := range l.changing {
-		if parties := l.Contracts[a]; change.Covers(block) && change.Names(a) && (parties == nil || l.Left[a] || change.MayReplace(parties)) {
+		mayBring := (l.Contracts[a] == nil || l.Left[a]) && !change.IsNotice()
+		if change.Covers(block) && change.Names(a) && (mayBring || change.MayReplace(l.Contracts[a])) {
 			return change, true
 		}
 	}

@@ -67,7 +67,10 @@ func (a *Agreement) judgeFormerHolders(parties []string, block uint64) error {
 		}
 	}
 	return a.judgeChanges(block, func(change statedb.Waiting) bool {
-		return change.At.Block() < tenures[0].After && (change.Origin == origin || change.LacksText())
+		// A notice can name any chain id. If its group has got this one in a change that waits too, that change counts.
+		wasHolder := func(t statedb.Tenure) bool { return t.Group == wire.PartiesHash(change.Before) }
+		mayMove := !change.IsNotice() || slices.ContainsFunc(tenures, wasHolder)
+		return change.At.Block() < tenures[0].After && mayMove && (change.Origin == origin || change.LacksText())
 	})
 }
 
