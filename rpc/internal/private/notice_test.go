@@ -228,10 +228,10 @@ func TestApprovalGoesToTheNoticeThatTheOperatorHasSeen(t *testing.T) {
 
 // claimRemoval has D claim that it has removed all other parties from a contract. All such claims have one proposal address.
 func (c *consortium) claimRemoval(contract common.Address, parties []string, further ...common.Address) (notice common.Address) {
-	return c.claim(&wire.Proposal{Contracts: append([]common.Address{contract}, further...), Before: parties})
+	return c.claim(&wire.Proposal{Contracts: append([]common.Address{contract}, further...), Before: parties}, common.Address{7})
 }
 
-func (c *consortium) claim(p *wire.Proposal) (notice common.Address) {
+func (c *consortium) claim(p *wire.Proposal, address common.Address) (notice common.Address) {
 	d, absent := c.nodes["D"], wire.Without(p.Before, "D")
 	slices.SortFunc(p.Contracts, common.Address.Cmp)
 	p.IsTagged = true
@@ -240,7 +240,7 @@ func (c *consortium) claim(p *wire.Proposal) (notice common.Address) {
 	}
 	name, _ := statedb.Attach(c.Context(), d.Manager, p.Before, p.Encode())
 	m := removal(d, p.Before, absent, []string{"D"}, name)
-	m.Decision.Proposal, m.Decision.Change = common.Address{7}, wire.DecodeProposal(p.Encode(), nil).ID(common.Address{7})
+	m.Decision.Proposal, m.Decision.Change = address, wire.DecodeProposal(p.Encode(), nil).ID(address)
 	c.signedBy(m, "D")
 	return statedb.Notice{Decided: &wire.Decided{Motion: *m}}.Address()
 }

@@ -68,7 +68,9 @@ func (a *Agreement) judgeFormerHolders(parties []string, block uint64) error {
 	}
 	return a.judgeChanges(block, func(change statedb.Waiting) bool {
 		// A notice can name any chain id. If its group has got this one in a change that waits too, that change counts.
-		wasHolder := func(t statedb.Tenure) bool { return t.Group == wire.PartiesHash(change.Before) }
+		wasHolder := func(t statedb.Tenure) bool {
+			return t.Group == wire.PartiesHash(change.Before) && t.After <= change.At.Block() && change.At.Block() <= t.Until
+		}
 		mayMove := !change.IsNotice() || slices.ContainsFunc(tenures, wasHolder)
 		return change.At.Block() < tenures[0].After && mayMove && (change.Origin == origin || change.LacksText())
 	})

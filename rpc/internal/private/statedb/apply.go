@@ -27,6 +27,13 @@ func (s *State) ApplyOwnCopy(p *wire.Proposal, address common.Address, own []str
 		}
 		return false, err
 	}
+	// The author of a notice chooses its address, and so could bring back a chain id that has gone to other parties.
+	if p.MovesGroup() {
+		if isUsed, err := s.hasBeen(GroupLeftBehind(p, address)); isUsed || err != nil {
+			s.SetEffect(p, address, Void)
+			return false, err
+		}
+	}
 	var left []byte
 	if remains := wire.Overlaps(own, p.After()); !remains && wire.Overlaps(own, p.Absent()) {
 		left = address[:]
