@@ -338,26 +338,38 @@ func TestUnannouncedCallHasOneReceiptAtAPartyThatHasReturned(t *testing.T) {
 // D chooses a stored creation whose hash is valid public creation code. The private creation then collides.
 func TestStoredCreationThatSucceedsInPublicHasOneCode(t *testing.T) {
 	t.Parallel()
-	c, a, _, d := finalBoxes(t)
-	code := slices.Concat(box, word(0))
-	for i := uint64(1); tm.StoredHash(code, storedSecret, "D")[0] != byte(vm.STOP); i++ {
-		code = slices.Concat(box, word(i))
-	}
-	tx := c.stored("D", nil, code)
-	contract := crypto.CreateAddress(c.account(2), tx.Nonce())
-	c.withholding("D", []string{"A"}, func() {
-		if err := d.DeliverStored(t.Context(), tx, &wire.Transaction{Data: code}, "", abd); err != nil {
-			t.Fatal(err)
-		}
-	})
-	c.publish(tx)
-	block := c.commit(c.all()...)
-	port, params := c.portOf(a), fmt.Sprintf(`["%v","0x%x"]`, contract, block)
-	first := port("eth_getCode", params)
-	c.deliver("D", "A")
-	c.untilFree(a)
-	if second := port("eth_getCode", params); first.Get("result").Exists() && first.Get("result").Raw != second.Get("result").Raw {
-		t.Errorf("the code at block %d was %s, and is %s", block, first.Get("result").Raw, second.Raw)
+	for kind, variant := range map[string]func(existing []common.Address, i uint64) []byte{
+		"contract": func(_ []common.Address, i uint64) []byte { return slices.Concat(box, word(i)) },
+		"proposal": func(existing []common.Address, i uint64) []byte {
+			p := wire.Proposal{Contracts: existing, Before: abd, Leave: []wire.Departure{{Party: "B"}}, IsTagged: true}
+			p.Initiator = common.BytesToAddress(word(i)) // only varies the hash
+			return p.Encode()
+		},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			code := variant(c.contracts[1:2], 0)
+			for i := uint64(1); tm.StoredHash(code, storedSecret, "D")[0] != byte(vm.STOP); i++ {
+				code = variant(c.contracts[1:2], i)
+			}
+			tx := c.stored("D", nil, code)
+			contract := crypto.CreateAddress(c.account(2), tx.Nonce())
+			c.withholding("D", []string{"A"}, func() {
+				if err := d.DeliverStored(t.Context(), tx, &wire.Transaction{Data: code}, "", abd); err != nil {
+					t.Fatal(err)
+				}
+			})
+			c.publish(tx)
+			block := c.commit(c.all()...)
+			port, params := c.portOf(a), fmt.Sprintf(`["%v","0x%x"]`, contract, block)
+			first := port("eth_getCode", params)
+			c.deliver("D", "A")
+			c.untilFree(a)
+			if second := port("eth_getCode", params); first.Get("result").Exists() && first.Get("result").Raw != second.Get("result").Raw {
+				t.Errorf("the code at block %d was %s, and is %s", block, first.Get("result").Raw, second.Raw)
+			}
+		})
 	}
 }
 

@@ -30,6 +30,12 @@ func (m *Machine) Transaction(ctx context.Context, found *statedb.Results, t sta
 	if !wire.IsSubset(t.Mandatory, t.Parties) {
 		return receipt.Fail(ErrMandatory), nil
 	}
+	// The gate takes an address with a public nonce for public. Other creations collide there in the EVM, which runs no proposals.
+	if t.To == nil && t.Version >= wire.Version4 && wire.DecodeProposal(t.Data, nil) != nil {
+		if public, err := m.public.account(crypto.CreateAddress(t.From, t.Nonce)); public != nil && public.Nonce > 0 || err != nil {
+			return receipt.Fail(statedb.ErrAddressTaken), err
+		}
+	}
 	if handled, err := found.RunChange(&t, receipt); handled || err != nil {
 		return receipt, err
 	}

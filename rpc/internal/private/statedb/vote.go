@@ -88,6 +88,8 @@ func (r *Results) RunChange(t *Placed, receipt *wire.Receipt) (handled bool, err
 	return true, err
 }
 
+var ErrAddressTaken = errors.New("the proposal's address is taken")
+
 // propose opens a proposal, which counts as the proposer's approval.
 func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (refusal, err error) {
 	if refusal, err := r.checkVersion(t, p); refusal != nil || err != nil {
@@ -100,7 +102,7 @@ func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (
 	isProtected, protectedErr := protects(r.State, address)
 	isInvented, inventedErr := r.State.IsInvented(address, &t.Transaction)
 	if err := errors.Join(protectedErr, inventedErr); isProtected && !(isInvented && p.IsTagged) || err != nil {
-		return errors.New("the proposal's address is taken"), err
+		return ErrAddressTaken, err
 	}
 	if p.IsExtension {
 		refusal, err = r.lockForExtension(t, p, address)
