@@ -27,12 +27,9 @@ func (s *State) ApplyOwnCopy(p *wire.Proposal, address common.Address, own []str
 		}
 		return false, err
 	}
-	// The author of a notice chooses its address, and so could bring back a chain id that has gone to other parties.
-	if p.MovesGroup() {
-		if isUsed, err := s.hasBeen(GroupLeftBehind(p, address)); isUsed || err != nil {
-			s.SetEffect(p, address, Void)
-			return false, err
-		}
+	if isVoid, err := s.conflictsWithEarlier(p, address); isVoid || err != nil {
+		s.SetEffect(p, address, Void)
+		return false, err
 	}
 	var left []byte
 	if remains := wire.Overlaps(own, p.After()); !remains && wire.Overlaps(own, p.Absent()) {
@@ -46,6 +43,25 @@ func (s *State) ApplyOwnCopy(p *wire.Proposal, address common.Address, own []str
 	}
 	nonces, err := s.Nonces(GroupBefore(p))
 	return true, errors.Join(err, s.moveGroup(p, address, own, nonces))
+}
+
+// conflictsWithEarlier reports whether a change that fits the present state is void because of an earlier one.
+func (s *State) conflictsWithEarlier(p *wire.Proposal, address common.Address) (bool, error) {
+	// A handover has the state at the end of its block, so a contract takes one change in a block. A party can keep a signed record
+	// back, and so choose its block.
+	if p.IsTagged {
+		start, before := NewState(s.From, s.Block), wire.PartiesHash(p.Before)
+		for _, each := range p.Contracts {
+			if contract, err := start.Account(each); contract == nil || contract.Parties != before || err != nil {
+				return true, err
+			}
+		}
+	}
+	if !p.MovesGroup() {
+		return false, nil
+	}
+	// The author of a notice chooses its address, and so could bring back a chain id that has gone to other parties.
+	return s.hasBeen(GroupLeftBehind(p, address))
 }
 
 // CanApply checks a proposal against the contracts. Only their present parties can do that.
