@@ -257,6 +257,9 @@ func testRandomPrograms(t *testing.T, version int) {
 			w.parties[contract] = []string{"A", "B", "C"}
 		}
 	}
+	for _, party := range parties { // or a handover that begins now would fail for good
+		w.edit(party, func(m *fakeManager) { m.withheld = nil })
+	}
 	late()
 	w.commit(w.all()...)
 	for party, x := range w.nodes {
