@@ -91,7 +91,8 @@ func (k *Keeper) firstRun(parties []string, through wire.Position) (first stated
 	var nextChange wire.Position
 	err = k.Store.EachWaiting(wire.PartiesHash(parties), func(w statedb.Waiting) bool {
 		// A narrow vote would void a change that lies within it, even one that does not wait in this group.
-		if !w.Lacks() && w.At > through || len(run) > 0 && nextChange < w.At {
+		// A party that leaves does not see this group's votes, and applies a change whose text it has.
+		if !w.Lacks() && (w.At > through || !wire.IsSubset(w.Before, parties)) || len(run) > 0 && nextChange < w.At {
 			return false
 		}
 		if run = append(run, w.At); len(run) == 1 {
