@@ -134,7 +134,13 @@ func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, addres
 	if !p.MovesGroup() {
 		return nil
 	}
-	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), statedb.GroupLeftBehind(p, address).FirstNonce(network)}
+	taken := []uint64{statedb.GroupLeftBehind(p, address).FirstNonce(network)}
+	// If another change has taken the chain id away, this one is void. A new party learns that only from its decision.
+	if present, err := state.Group(wire.PartiesHash(p.Before)); err != nil {
+		return err
+	} else if present == statedb.GroupBefore(p) || !wire.Overlaps(identity.Keys, p.Before) {
+		taken = append(taken, statedb.GroupAfter(p).FirstNonce(network))
+	}
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
 		if !p.Concerns(parties) && slices.Contains(taken, g.FirstNonce(network)) && !k.Changes.isSuperseded(parties, p) {
 			return fmt.Errorf("the change would share its nonces with %s: propose it again with --new-chain-id", tm.JoinWithAnd(parties))
