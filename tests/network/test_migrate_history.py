@@ -196,7 +196,7 @@ def write_under_load(old):
 @needs_goquorum
 def test_busy_network_moves_with_all_receipts(tmp_path, new):
     """node1 has the blocks in its LevelDB, and node2 in the files for ancient blocks."""
-    with old_consortium(tmp_path / "old", "qbft", "--immutabilitythreshold=5") as old:
+    with old_consortium(tmp_path / "old", "qbft", "--immutabilitythreshold=5", berlin=True) as old:
         sent, last = write_under_load(old), old.height(3)
         index = old.node(2) / "data/geth/chaindata/ancient/receipts.cidx"
         eventually(lambda: index.stat().st_size > 6 * (last + 2), "node2 to move the blocks")

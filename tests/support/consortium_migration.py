@@ -46,15 +46,16 @@ def _is_complete(network):
 
 
 @contextlib.contextmanager
-def old_consortium(path, consensus, *arguments):
+def old_consortium(path, consensus, *arguments, berlin=False):
     """Runs a pruned GoQuorum network in which node2 sends privacy markers. Quorumkit's own networks have no markers,
-    so this edits the files and runs the node program itself. `arguments` are further ones for node2's client."""
+    so this edits the files and runs the node program itself. `arguments` are further ones for node2's client.
+    With `berlin` the network takes access lists, but GoQuorum crashes on some private calls that write."""
     path.mkdir()
     (path / "quorumkit.yaml").write_text(_PRUNED % (GOQUORUM, f"consensus: {{kind: {consensus}}}"))
     network = RunningNetwork(path)
     network.run("init")
     genesis = json.loads((path / "genesis.json").read_text())
-    genesis["config"] |= {"privacyPrecompileBlock": 0, "berlinBlock": 0}
+    genesis["config"] |= {"privacyPrecompileBlock": 0} | ({"berlinBlock": 0} if berlin else {})
     (path / "genesis.json").write_text(json.dumps(genesis))
     record = json.loads((network.node(2) / "node.json").read_text())
     record["engine"]["client_arguments"] = ["--privacymarker.enable", *arguments]
