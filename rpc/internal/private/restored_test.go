@@ -47,6 +47,17 @@ func TestRestoredNodeUndoesBlocksAfterTheBackupsChain(t *testing.T) {
 	n.wantValue(contract, 1, 2, a)
 }
 
+// wantPaidDespiteLostVote checks that a payment succeeds, and keeps that result when D casts a vote to void it and the node's lost
+// one lands.
+func (c *consortium) wantPaidDespiteLostVote(x *Node, paid common.Hash, vote wire.Motion, land func()) {
+	c.Helper()
+	c.untilSucceeded(x, paid)
+	c.takeAway("D")
+	c.castByD(vote, 100)
+	land()
+	c.wantStoredStatus(x, paid, 1)
+}
+
 // A votes, gets the payload and withdraws. The network is restored and loses the withdrawal, while A's state is newer than the chain.
 // That state lacks the vote itself, as the withdrawal has overtaken it, or as an earlier restore has lost it.
 func TestLostWithdrawalOfAVoteThatTheChainLacks(t *testing.T) {
@@ -78,11 +89,7 @@ func TestLostWithdrawalOfAVoteThatTheChainLacks(t *testing.T) {
 
 			c.goBack(saved)
 			a = c.nodes["A"]
-			c.untilSucceeded(a, paid)
-			c.takeAway("D")
-			c.castByD(*offer.Motion, 100)
-			landVote()
-			c.wantStoredStatus(a, paid, 1)
+			c.wantPaidDespiteLostVote(a, paid, *offer.Motion, landVote)
 		})
 	}
 }
@@ -313,11 +320,7 @@ func TestRepeatedRestoresFromOneBackup(t *testing.T) {
 	c.goBack(saved)
 	a = c.nodes["A"]
 	c.deliver("D", "A")
-	c.untilSucceeded(a, paid)
-	c.takeAway("D")
-	c.castByD(*offer.Motion, 100)
-	land()
-	c.wantStoredStatus(a, paid, 1)
+	c.wantPaidDespiteLostVote(a, paid, *offer.Motion, land)
 }
 
 // A's backup is made while it builds its private state again, so that is older than its journal. A then votes, and the network is
@@ -346,9 +349,5 @@ func TestLostVoteAfterABackupDuringARepair(t *testing.T) {
 	c.commit(a)
 	c.wantHeld(contract, a)
 	c.deliver("D", "A")
-	c.untilSucceeded(a, paid)
-	c.takeAway("D")
-	c.castByD(*offer.Motion, 100)
-	land()
-	c.wantStoredStatus(a, paid, 1)
+	c.wantPaidDespiteLostVote(a, paid, *offer.Motion, land)
 }
