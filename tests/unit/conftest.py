@@ -8,6 +8,7 @@ import errno
 import fcntl
 import ipaddress
 import os
+import shutil
 import socket
 import sys
 import tempfile
@@ -55,6 +56,13 @@ def no_downloads(cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GOMODCACHE", f"{cache}-modules")
     monkeypatch.setenv("GOPROXY", "off")
     monkeypatch.setenv("PIP_NO_INDEX", "1")
+
+
+@pytest.fixture(autouse=True)
+def roomy_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Reports enough free space for a build. The fake builds need none, and must pass on a nearly full disk."""
+    real = shutil.disk_usage
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: real(path)._replace(free=50 * 10**9))
 
 
 @pytest.fixture(autouse=True)

@@ -89,7 +89,7 @@ def _check_room(programs: Sequence[GoProgram]) -> None:
     if free < needed:
         takes = f"building {_names(programs)} takes {needed / 1e9:.1f} GB of disk"
         raise EngineError(
-            f"{takes}, and {folder} has {free / 1e9:.1f} GB free",
+            f"{takes}, and {folder} has {free // 10**8 / 10:.1f} GB free",  # rounded down, so the figures differ
             hint="free some space, point QUORUMKIT_CACHE to another disk, or select a binary with --engine-binary",
         )
 
@@ -326,7 +326,8 @@ def _failure(program: GoProgram, toolchain: GoToolchain, messages: Sequence[str]
 
 
 def _names(programs: Sequence[GoProgram]) -> str:
-    return " and ".join(program.title for program in programs)
+    """Names each program once, though a network may need two versions of it."""
+    return " and ".join(dict.fromkeys(program.title for program in programs))
 
 
 def _remove(folder: Path) -> None:

@@ -155,9 +155,9 @@ def test_another_version_cannot_be_built(cache: Path) -> None:
 
 
 def test_build_does_not_start_without_disk_space(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorumkit.engines.go_build.shutil.disk_usage", lambda place: SimpleNamespace(free=10**9))
-    with pytest.raises(EngineError, match="GB of disk") as caught:
-        INSTALLER.install("1.13.15", progress=silent)
+    monkeypatch.setattr("quorumkit.engines.go_build.shutil.disk_usage", lambda place: SimpleNamespace(free=279 * 10**7))
+    with pytest.raises(EngineError, match=r"building geth and CometBFT takes 2\.8 GB of disk.* 2\.7 GB free") as caught:
+        BFT.install("1.17.12", progress=silent)
     assert "QUORUMKIT_CACHE" in (caught.value.hint or "")
 
 
