@@ -101,6 +101,46 @@ func TestStaleWideVoteVoidsNoServedResult(t *testing.T) {
 	c.wantReceipt(paid, "", b)
 }
 
+// D ends A's first vote while a second one is on its way. A must not run its blocks again for that, as its other groups would wait.
+func TestOvertakenVoteDelaysNoOtherGroup(t *testing.T) {
+	t.Parallel()
+	for _, isWide := range []bool{false, true} {
+		t.Run(fmt.Sprint("wide: ", isWide), func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			c.boxWithSilentCheat(d)
+			c.holdByMarker(ad)
+			c.commit(c.all()...)
+			c.set(a, 0, c.contracts[2], 0, 7, ab...)
+			c.commit(c.all()...)
+			first, _ := a.Offer(wire.PartiesHash(ad))
+			landFirst := c.voteInPool(a)
+			c.holdByMarker(ad)
+			if c.commit(c.all()...); isWide {
+				c.edit("D", hasLeft, a)
+			}
+			land := c.voteInPool(a)
+			c.takeAway("D")
+			c.castByD(*first.Motion, 100)
+			landFirst()
+			c.until("the first vote has ended", func() bool {
+				c.commit(a)
+				return a.CurrentHolds()[wire.PartiesHash(ad)].At > first.Decision.Span.First
+			})
+
+			blocks := a.Blocks(t.Context())
+			land()
+			for last := c.commit(a); ; {
+				if block := <-blocks; block.Removed {
+					t.Fatalf("A has undone block %d", block.Number)
+				} else if block.Number == last {
+					break
+				}
+			}
+		})
+	}
+}
+
 // A cheat casts a vote without voters for each of its markers, before the honest party casts its own.
 func TestVoteWithoutVotersCannotNarrowTheWideVote(t *testing.T) {
 	t.Parallel()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
@@ -62,22 +63,41 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 		}
 		first, err := x.FirstUntaggedUse(d.Motion.Parties, content.Block)
 		return errors.Join(err, x.Store.SaveList(&statedb.MarkerList{Group: group, Block: content.Block, Markers: own.Markers}), x.undoFor(d, first))
-	case content.Kind == wire.VoidVote && d.IsOwn() && !x.Registry.IsRepeated(d) && !x.waitsForVote(d):
+	case content.Kind == wire.VoidVote && d.IsOwn() && content.Span.First != 0 && !x.Registry.IsRepeated(d):
+		if hasRun, err := x.hasRunDespite(d); !hasRun || err != nil {
+			return err
+		}
 		return x.undoFor(d, content.Span.First.Block())
 	}
 	return nil
 }
 
-// waitsForVote reports whether all steps wait that a vote may void. A change that brings contracts can run while their group is held.
-func (x *Executor) waitsForVote(d *wire.Decided) bool {
-	span, parties := d.Content().Span, d.Motion.Parties
-	for at := x.Registry.NextChange(parties, span.First-1); at <= span.Last && !d.Content().IsWide(); at = x.Registry.NextChange(parties, at) {
-		if _, isWaiting := x.waitingAt(at); !isWaiting {
-			return false
+// hasRunDespite reports whether a step may have run that a vote may void. Undoing it delays all groups. So the steps that an earlier
+// vote has voided do not count, as a cheat can end that vote while this one is on its way.
+func (x *Executor) hasRunDespite(d *wire.Decided) (hasRun bool, err error) {
+	span, parties, isWide := d.Content().Span, d.Motion.Parties, d.Content().IsWide()
+	group := wire.PartiesHash(parties)
+	// A change that brings contracts can run while their group is held.
+	for at := x.Registry.NextChange(parties, span.First-1); at <= span.Last && !isWide; at = x.Registry.NextChange(parties, at) {
+		if _, isWaiting := x.waitingAt(at); !isWaiting && !x.Registry.Ballot(group, nil).WasVoidBefore(at, d.At.Block()) {
+			return true, nil
 		}
 	}
-	h, isHeld := x.holds[wire.PartiesHash(parties)]
-	return isHeld && h.At <= span.First
+	if h, isHeld := x.holds[group]; isHeld && h.At <= span.First {
+		return false, nil
+	} else if !x.Registry.Standing(group).NeedsTagsIn(span.First.Block()) {
+		return true, nil // only the receipts of tagged transactions name their group
+	}
+	if isWide {
+		span.Last = wire.PositionOf(x.Head.Number, wire.LastStep)
+	}
+	err = x.Store.Records(span.Last.Block(), func(block uint64, found *statedb.StoredBlock) (bool, error) {
+		hasRun = slices.ContainsFunc(found.Receipts, func(r *wire.Receipt) bool {
+			return r.Group == group && span.Has(wire.PositionOf(block, int(r.Index))) && r.Reason != ReasonVoided && r.Reason != ReasonClosed
+		})
+		return !hasRun && block > span.First.Block(), nil
+	})
+	return hasRun, err
 }
 
 // undoFor undoes a block and all after it because of a decision. It does nothing for 0.

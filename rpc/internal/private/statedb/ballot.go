@@ -219,6 +219,11 @@ func (b Ballot) IsVoid(at wire.Position) bool {
 	return slices.ContainsFunc(b.Voided, func(v voided) bool { return v.covers(at) })
 }
 
+// WasVoidBefore reports whether a vote has voided a step before a block.
+func (b Ballot) WasVoidBefore(at wire.Position, block uint64) bool {
+	return slices.ContainsFunc(b.Voided, func(v voided) bool { return v.covers(at) && v.In < block })
+}
+
 // FirstsAfter returns the first steps of the votes that this node has cast after a block, or that have ended for it since.
 func (b Ballot) FirstsAfter(block uint64) (firsts []wire.Position) {
 	for _, each := range b.Voided {
