@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
@@ -147,6 +148,135 @@ func TestApprovedChangeThatAnotherHasOvertakenEnds(t *testing.T) {
 				})
 			}
 			c.wantParties(a, contract, abc...)
+
+			c.change(c.nodes, "A", removing("C", contract)) // the contract has its former parties again
+			if state := c.changeAt(a, late).State; state != ledger.ChangeVoid {
+				t.Errorf("the change was void, and is %s", state)
+			}
 		})
 	}
+}
+
+// D claims the chain id of A and C, and keeps the signed record back. It then creates the contract that it has offered, so that the
+// change looks overtaken. D is no party of the group whose chain id it claims.
+func TestClaimThatLooksOvertakenStillBarsTheGroup(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "C", "D").upgrade(), 0)
+	c.private(c.nodes["D"], 0, nil, box, "A")
+	c.commit(c.all()...)
+	c.keptClaim(crypto.CreateAddress(c.account(2), 0), wire.PartiesHash(ac))
+	c.private(c.nodes["D"], 2, nil, box, "A")
+	c.commit(c.all()...)
+	c.wantError(c.nodes["C"].Open(t.Context(), ac, common.Address{}), "has to end first")
+}
+
+// keptClaim has D offer A a contract with a chain id. It returns the change, and its signed record, which stays off the chain.
+func (c *consortium) keptClaim(contract common.Address, origin common.Hash) (change common.Address, kept []byte) {
+	c.delaying(func() {
+		var err error
+		if change, err = c.offer(&wire.Proposal{Contracts: []common.Address{contract}, Add: []string{"A"}, Group: origin}); err != nil {
+			c.Fatal("setup: ", err)
+		}
+		c.untilDelayed(2) // A's and D's
+		kept = (*c.delayed)[0]
+	})
+	return change, kept
+}
+
+// D claims the chain id of B and C, and keeps the signed record back until these have added A to their group.
+func TestKeptClaimTakesNoChainIDThatHasComeSince(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, allParties...).upgrade(), 0)
+	c.private(c.nodes["D"], 0, nil, box, "A")
+	_, contract := c.private(c.nodes["B"], 0, nil, box, "C")
+	c.commit(c.all()...)
+	change, kept := c.keptClaim(common.Address{9}, wire.PartiesHash([]string{"B", "C"}))
+	c.takeAway("D")
+	c.change(c.nodes, "B", adding("A", contract))
+
+	c.public(1, &wire.MarkerAddress, kept)
+	c.delaying(func() { // D's honest software would end the change
+		c.startWith("D", c.stores["D"])
+		c.commit(c.all()...)
+		_, err := c.inventedHandover(change)
+		c.wantError(err, "quorumkit status")
+	})
+}
+
+// B takes A's place in a contract of A and D, with the chain id. D pauses A before it publishes the change, and hands the contract over.
+// It then ends a vote alone that reaches up to the change, which A must not join.
+func TestLeavingPartyJoinsNoVoteAgainstAHandedOverChange(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "D").upgrade(), 0)
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	bd, group := []string{"B", "D"}, wire.PartiesHash(ad)
+	_, contract := c.private(a, 0, nil, box, "D")
+	if err := b.Open(t.Context(), bd, common.Address{}); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	c.private(a, 0, nil, box, "B", "D")
+	c.commit(c.all()...)
+	request, takesChainID := replacing("A", "B", contract), true
+	request.KeepChainID = &takesChainID
+	var record []byte
+	c.delaying(func() { record = c.keptRecord("A", request) })
+	c.edit("D", func(m *fakeManager) { m.isCutOff = true }) // no digests
+	c.taggedWrite(d, ad, common.Address{9}, nil)
+	c.commit(c.all()...)
+	c.edit("D", func(m *fakeManager) { m.isCutOff = false })
+	c.withholding("D", []string{"A"}, func() {
+		c.public(1, &wire.MarkerAddress, record)
+		c.commit(c.all()...)
+		c.until("B has the contract", c.has(b, contract))
+		c.takeAway("D")
+		first := a.CurrentHolds()[group].At
+		span := wire.Span{First: first, Last: a.Ledger.Registry.NextChange(ad, first)}
+		c.castByD(*a.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: a.Block(), Span: span}, ad, []string{"A"}), 1)
+		c.commit(a, b)
+		offer, _ := a.Offer(group)
+		c.void(a)
+		c.castByD(*offer.Motion, 2)
+		c.untilFree(a, b)
+	})
+
+	var decided tm.Record
+	json.Unmarshal(record, &decided)
+	change := a.DecodeMotion(decided.Content, decided.Parties).Decision.Proposal
+	if atA, atB := c.changeAt(a, change).State, c.changeAt(b, change).State; atA != atB {
+		t.Errorf("the change is %s on A, and %s on B", atA, atB)
+	}
+	c.wantParties(a, contract, bd...)
+	if id := c.groupAt(b, bd).ChainID; c.groupAt(a, ad).ChainID.Cmp(id) == 0 {
+		t.Errorf("A and D still have the chain id %d, which B and D have got", id)
+	}
+}
+
+// B gives a contract that it has alone to A and D. D does not sign the handover. A vote of A and D would leave the
+// contract on no node, as B has given it up.
+func TestNewPartyVoidsNoChangeThatTheLeavingPartyHasApplied(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "D").upgrade(), 0)
+	a, b := c.nodes["A"], c.nodes["B"]
+	_, contract := c.private(b, 0, nil, box)
+	if err := a.Open(t.Context(), ad, common.Address{}); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	c.private(a, 0, nil, box, "B", "D")
+	c.commit(c.all()...)
+	request, takesChainID := replacing("B", "A", contract), true
+	request.Add, request.KeepChainID = []string{"D"}, &takesChainID
+	var record []byte
+	c.delaying(func() { record = c.keptRecord("B", request) })
+	c.takeAway("D")
+	c.public(1, &wire.MarkerAddress, record)
+	c.commit(c.all()...)
+	c.untilWaitingForState(a, 1)
+	if a.Status().Held[0].CanVoid {
+		t.Error("A is offered a vote against the change")
+	}
+
+	c.edit("D", hasLeft, a, b)
+	c.backUp("A") // the restarts end the requests to D
+	c.backUp("B")
+	c.until("A has the contract", c.has(c.nodes["A"], contract))
 }

@@ -96,7 +96,14 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	if isHeld {
 		return fmt.Errorf("%w, as the contracts are paused", statedb.ErrBehind)
 	}
-	if err := cmp.Or(k.checkNoneTaken(p), k.checkNoCollision(state, p, address)); err != nil {
+	// If another change has come first, the decision makes this one void for good. A new party cannot tell, and may have got the
+	// contracts or the chain id by the other change. So it looks for them only at the handover.
+	present, err := state.Group(wire.PartiesHash(p.Before))
+	if err != nil {
+		return err
+	}
+	mayBeVoid := present != statedb.GroupBefore(p) || !wire.Overlaps(identity.Keys, p.Before)
+	if err := cmp.Or(k.checkImportFits(p), k.checkNoCollision(state, p, address, mayBeVoid)); err != nil {
 		return localError{err}
 	}
 	if isTrial {
@@ -108,6 +115,14 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	return nil
 }
 
+// checkImportFits refuses an import that would be void for some of its parties only.
+func (k *Keeper) checkImportFits(p *wire.Proposal) error {
+	if !p.IsImport() || slices.ContainsFunc(p.Contracts, k.Changes.hasParties(p.After())) {
+		return nil
+	}
+	return k.checkNoneTaken(p)
+}
+
 func (k *Keeper) checkNoneTaken(p *wire.Proposal) error {
 	for _, contract := range p.Contracts {
 		if err := k.CheckNotTaken(k.manager.LastIdentity(), p, contract); err != nil {
@@ -117,32 +132,34 @@ func (k *Keeper) checkNoneTaken(p *wire.Proposal) error {
 	return nil
 }
 
-// checkNoneComing lets the handovers of one address take turns, in the order of their changes. A party can keep this node's
-// signature back, and would otherwise replace the contract that the other handover has brought meanwhile.
-func (k *Keeper) checkNoneComing(change statedb.DecidedChange, p *wire.Proposal) error {
+// checkRoomFor refuses to take over an address or a chain id that another group has on this node. Handovers that bring the same
+// one take turns, in the order of their changes. A party can keep this node's signature back, and would otherwise replace what the
+// other handover has brought meanwhile.
+func (k *Keeper) checkRoomFor(change statedb.DecidedChange, h *statedb.Handover) error {
 	now, release := k.Inspect()
-	defer release()
-	if !wire.Overlaps(change.Own, p.Before) && (now.State.Block < change.At.Block() || now.Changing.HaveBefore(change.Step(), p)) {
-		return fmt.Errorf("%w, as an earlier change may bring one of the contracts", statedb.ErrBehind)
+	isBehind := now.State.Block < change.At.Block() || now.Changing.HaveBefore(change.Step(), h.Proposal)
+	if release(); isBehind {
+		return fmt.Errorf("%w, as an earlier change may bring one of the contracts, or their chain id", statedb.ErrBehind)
+	}
+	state, done := k.LatestState()
+	defer done()
+	if err := cmp.Or(k.checkNoneTaken(h.Proposal), k.checkNoCollision(state, h.Proposal, h.Address, false)); err != nil {
+		return localError{err}
 	}
 	return nil
 }
 
 // checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces.
-func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, address common.Address) error {
+// With mayBeVoid, it allows a group that has the change's own chain id.
+func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, address common.Address, mayBeVoid bool) error {
 	identity, network := k.manager.LastIdentity(), k.chain.ChainConfig().ChainID
 	if !p.MovesGroup() {
 		return nil
 	}
-	taken := []uint64{statedb.GroupLeftBehind(p, address).FirstNonce(network)}
-	// If another change has taken the chain id away, this one is void. A new party learns that only from its decision.
-	if present, err := state.Group(wire.PartiesHash(p.Before)); err != nil {
-		return err
-	} else if present == statedb.GroupBefore(p) || !wire.Overlaps(identity.Keys, p.Before) {
-		taken = append(taken, statedb.GroupAfter(p).FirstNonce(network))
-	}
+	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), statedb.GroupLeftBehind(p, address).FirstNonce(network)}
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		if !p.Concerns(parties) && slices.Contains(taken, g.FirstNonce(network)) && !k.Changes.isSuperseded(parties, p) {
+		isAllowed := p.Concerns(parties) || mayBeVoid && g.Origin == p.Group
+		if !isAllowed && slices.Contains(taken, g.FirstNonce(network)) && !k.Changes.isSuperseded(parties, p) {
 			return fmt.Errorf("the change would share its nonces with %s: propose it again with --new-chain-id", tm.JoinWithAnd(parties))
 		}
 		return nil
@@ -247,11 +264,9 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 	if expected != m.Decision.Digest {
 		return fmt.Errorf("the parties' states differ at block %d", h.Block)
 	}
-	if change.Handover == nil && expected != (common.Hash{}) { // another group may have got one of the addresses since the change
-		if err := k.checkNoneComing(change, p); err != nil {
+	if change.Handover == nil && expected != (common.Hash{}) && !wire.Overlaps(change.Own, p.Before) {
+		if err := k.checkRoomFor(change, h); err != nil {
 			return err
-		} else if err := k.checkNoneTaken(p); err != nil {
-			return localError{err}
 		}
 	}
 	if isTrial || expected == (common.Hash{}) {

@@ -157,11 +157,16 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 // isSuperseded reports whether this node's copy of a group may be outdated, so that a change can bring its chain id back. That is so if
 // the group may have removed this node, and has no contracts or one of the change's.
 func (c *Changes) isSuperseded(parties []string, p *wire.Proposal) bool {
-	isOfGroup := func(contract common.Address) bool {
+	isEmpty := c.Size(wire.PartiesHash(parties)) == 0
+	return c.MayHaveMissedRemoval(c.manager.LastIdentity(), parties) && (isEmpty || slices.ContainsFunc(p.Contracts, c.hasParties(parties)))
+}
+
+// hasParties returns the test whether a contract has these parties now.
+func (c *Changes) hasParties(parties []string) func(common.Address) bool {
+	return func(contract common.Address) bool {
 		present, _ := c.Contract(contract)
 		return slices.Equal(present, parties)
 	}
-	return c.MayHaveMissedRemoval(c.manager.LastIdentity(), parties) && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
 }
 
 // GroupAfter describes the effect of an open proposal on chain ids, for the contracts as they are now.

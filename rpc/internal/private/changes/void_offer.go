@@ -91,8 +91,7 @@ func (k *Keeper) firstRun(parties []string, through wire.Position) (first stated
 	var nextChange wire.Position
 	err = k.Store.EachWaiting(wire.PartiesHash(parties), func(w statedb.Waiting) bool {
 		// A narrow vote would void a change that lies within it, even one that does not wait in this group.
-		// A party that leaves does not see this group's votes, and applies a change whose text it has.
-		if !w.Lacks() && (w.At > through || !wire.IsSubset(w.Before, parties)) || len(run) > 0 && nextChange < w.At {
+		if !k.mayVoid(w, parties, through) || len(run) > 0 && nextChange < w.At {
 			return false
 		}
 		if run = append(run, w.At); len(run) == 1 {
@@ -104,6 +103,16 @@ func (k *Keeper) firstRun(parties []string, through wire.Position) (first stated
 		return len(run) < maxVoided
 	})
 	return first, run, err
+}
+
+// mayVoid reports whether a narrow vote of some parties may cover a step. The other parties of a change do not see that vote, and
+// go on with a change whose text they have. So a handover ends without its state only once those that leave are no members.
+func (k *Keeper) mayVoid(w statedb.Waiting, parties []string, through wire.Position) bool {
+	others := wire.Without(wire.Union(w.Before, w.After), parties...)
+	if w.Cause == statedb.CauseState {
+		return !slices.ContainsFunc(others, k.manager.LastIdentity().IsMember)
+	}
+	return w.Lacks() || w.At <= through && len(others) == 0
 }
 
 // wideOffer returns the vote about all that a group lacks, or nil if the node has to cast a narrow one.

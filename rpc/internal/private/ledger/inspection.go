@@ -83,11 +83,6 @@ func (i inspection) ChangeState(address common.Address, identity *tm.Identity) (
 		return ChangeDone, err
 	case outcome == statedb.Approved && p.IsTagged && !isDecided && slices.ContainsFunc(p.Voters(), hasLeft): // its signature is missing
 		return ChangeVoid, err
-	case outcome == statedb.Approved && p.IsTagged && !isDecided && err == nil:
-		if isOvertaken, err := i.isOvertaken(p, identity); isOvertaken || err != nil {
-			return ChangeVoid, err
-		}
-		return ChangeApproved, nil
 	case outcome == statedb.Approved:
 		return ChangeApproved, err
 	}
@@ -100,20 +95,4 @@ func (i inspection) ChangeState(address common.Address, identity *tm.Identity) (
 		}
 	}
 	return ChangeOpen, err
-}
-
-// isOvertaken reports whether another change has come first since this node approved one. Some party may then never sign it.
-func (i inspection) isOvertaken(p *wire.Proposal, identity *tm.Identity) (bool, error) {
-	switch {
-	case slices.ContainsFunc(p.Contracts, i.IsHeld):
-		return false, nil
-	case !wire.Overlaps(identity.Keys, p.Before): // a new party had none of the contracts
-		return slices.ContainsFunc(p.Contracts, func(a common.Address) bool {
-			return i.Contracts[a] != nil && !i.Left[a] && !i.of.MayHaveMissedRemoval(identity, i.Contracts[a])
-		}), nil
-	case slices.ContainsFunc(p.Contracts, func(a common.Address) bool { return i.Contracts[a] == nil }): // it cannot tell then
-		return false, nil
-	}
-	refusal, err := i.State.CanApply(p)
-	return refusal != nil, err
 }
