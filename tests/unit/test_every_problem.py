@@ -121,6 +121,16 @@ def test_private_groups():
     assert_ends("payloads_lacking", during, after)
 
 
+def test_awaited_handover_names_its_own_way_out():
+    [problem] = group_problems({"held": [{"since": 0, "text": "no state", "cause": "state"}]}, now=100)
+    assert "deny" in problem.remedy
+
+
+def test_disputes_past_the_listed_ones_are_counted():
+    disputes = [{"change": f"0x{number:040x}", "text": "the copies may differ"} for number in range(8)]
+    assert [*group_problems({"disputes": disputes}, now=100)][-1].text.endswith("(and 3 more)")
+
+
 async def test_party_that_has_left_and_is_removed():
     def server(parties, changes):
         return FakeRpc(

@@ -28,6 +28,8 @@ from quorumkit.model.problems import HELD_SECONDS, Problem
 _PRIVATE_POLL = 2.0  # seconds
 _RECOVERY_POLL = 0.25  # seconds
 _MAX_LISTED = 5  # problems of one kind; a node may have a thousand groups
+_AWAITS_PAYLOAD = "any party that has the payload supplies it when it runs. If none does, see `quorumkit votes`"
+_AWAITS_STATE = "the parties of the change must be up together. If one never takes part, the others have to deny it"
 OPENING = "opening its private state"
 
 
@@ -75,18 +77,18 @@ def _publish(status: Mapping[str, Any], report: ClientEvents, aliases: Mapping[s
 def group_problems(status: Mapping[str, Any], *, now: float) -> Iterator[Problem]:
     """Yields the problems in an answer to `quorumkit_privateStatus`."""
     held = [each for each in status.get("held") or () if now - each["since"] >= HELD_SECONDS]
-    remedy = "any party that has the payload supplies it when it runs. If none does, see `quorumkit votes`"
-    for text in _first([each["text"] for each in held]):
-        yield Problem("group_held", text, remedy)
+    for each, text in zip(held, _first([each["text"] for each in held]), strict=False):
+        yield Problem("group_held", text, _AWAITS_STATE if each.get("cause") == "state" else _AWAITS_PAYLOAD)
     for each in status.get("incidents") or ():
         remedy = f"settle it with the other parties, then run `quorumkit private acknowledge {each['id'][2:14]}`"
         if each["kind"] == "left_out":
             yield Problem("party_left_out", each["text"], remedy)
         else:
             yield Problem("results_rewritten", each["text"], remedy)
-    for each in (status.get("disputes") or [])[:_MAX_LISTED]:
+    disputes = status.get("disputes") or []
+    for each, text in zip(disputes, _first([each["text"] for each in disputes]), strict=False):
         remedy = f"if they had denied this node, run `quorumkit private approve {each['change']}`"
-        yield Problem("removal_disputed", each["text"], f"{remedy}; otherwise deny them, and remove them")
+        yield Problem("removal_disputed", text, f"{remedy}; otherwise deny them, and remove them")
     for text in _first(status.get("failing") or []):
         yield Problem("hand_over_fails", text, "the node keeps trying; see `quorumkit private list`")
     not_final = sorted(status.get("notFinal") or (), key=lambda each: not each["outdated"])
