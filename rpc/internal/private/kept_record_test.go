@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
@@ -126,8 +125,8 @@ func TestApprovedChangeThatAnotherHasOvertakenEnds(t *testing.T) {
 			c.private(a, 0, nil, box, "B", "C") // opens the groups that the changes need
 			c.private(a, 0, nil, box, "B", "D")
 			c.commit(c.all()...)
-			first, takesChainID := adding("C", contract), true
-			first.KeepChainID, second.Contracts = &takesChainID, first.Contracts
+			first := withChainID(adding("C", contract))
+			second.Contracts = first.Contracts
 			var late common.Address
 			var plan *changes.Plan
 			c.delaying(func() {
@@ -157,52 +156,6 @@ func TestApprovedChangeThatAnotherHasOvertakenEnds(t *testing.T) {
 	}
 }
 
-// D claims the chain id of A and C, and keeps the signed record back. It then creates the contract that it has offered, so that the
-// change looks overtaken. D is no party of the group whose chain id it claims.
-func TestClaimThatLooksOvertakenStillBarsTheGroup(t *testing.T) {
-	t.Parallel()
-	c := newConsortium(newNetwork(t, "A", "C", "D").upgrade(), 0)
-	c.private(c.nodes["D"], 0, nil, box, "A")
-	c.commit(c.all()...)
-	c.keptClaim(crypto.CreateAddress(c.account(2), 0), wire.PartiesHash(ac))
-	c.private(c.nodes["D"], 2, nil, box, "A")
-	c.commit(c.all()...)
-	c.wantError(c.nodes["C"].Open(t.Context(), ac, common.Address{}), "has to end first")
-}
-
-// keptClaim has D offer A a contract with a chain id. It returns the change, and its signed record, which stays off the chain.
-func (c *consortium) keptClaim(contract common.Address, origin common.Hash) (change common.Address, kept []byte) {
-	c.delaying(func() {
-		var err error
-		if change, err = c.offer(&wire.Proposal{Contracts: []common.Address{contract}, Add: []string{"A"}, Group: origin}); err != nil {
-			c.Fatal("setup: ", err)
-		}
-		c.untilDelayed(2) // A's and D's
-		kept = (*c.delayed)[0]
-	})
-	return change, kept
-}
-
-// D claims the chain id of B and C, and keeps the signed record back until these have added A to their group.
-func TestKeptClaimTakesNoChainIDThatHasComeSince(t *testing.T) {
-	t.Parallel()
-	c := newConsortium(newNetwork(t, allParties...).upgrade(), 0)
-	c.private(c.nodes["D"], 0, nil, box, "A")
-	_, contract := c.private(c.nodes["B"], 0, nil, box, "C")
-	c.commit(c.all()...)
-	change, kept := c.keptClaim(common.Address{9}, wire.PartiesHash([]string{"B", "C"}))
-	c.takeAway("D")
-	c.change(c.nodes, "B", adding("A", contract))
-
-	c.public(1, &wire.MarkerAddress, kept)
-	c.delaying(func() { // D's honest software would end the change
-		c.startWith("D", c.stores["D"])
-		c.commit(c.all()...)
-		_, err := c.inventedHandover(change)
-		c.wantError(err, "quorumkit status")
-	})
-}
-
 // B takes A's place in a contract of A and D, with the chain id. D pauses A before it publishes the change, and hands the contract over.
 // It then ends a vote alone that reaches up to the change, which A must not join.
 func TestLeavingPartyJoinsNoVoteAgainstAHandedOverChange(t *testing.T) {
@@ -216,8 +169,7 @@ func TestLeavingPartyJoinsNoVoteAgainstAHandedOverChange(t *testing.T) {
 	}
 	c.private(a, 0, nil, box, "B", "D")
 	c.commit(c.all()...)
-	request, takesChainID := replacing("A", "B", contract), true
-	request.KeepChainID = &takesChainID
+	request := withChainID(replacing("A", "B", contract))
 	var record []byte
 	c.delaying(func() { record = c.keptRecord("A", request) })
 	c.edit("D", func(m *fakeManager) { m.isCutOff = true }) // no digests
@@ -263,8 +215,8 @@ func TestNewPartyVoidsNoChangeThatTheLeavingPartyHasApplied(t *testing.T) {
 	}
 	c.private(a, 0, nil, box, "B", "D")
 	c.commit(c.all()...)
-	request, takesChainID := replacing("B", "A", contract), true
-	request.Add, request.KeepChainID = []string{"D"}, &takesChainID
+	request := withChainID(replacing("B", "A", contract))
+	request.Add = []string{"D"}
 	var record []byte
 	c.delaying(func() { record = c.keptRecord("B", request) })
 	c.takeAway("D")

@@ -96,14 +96,13 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	if isHeld {
 		return fmt.Errorf("%w, as the contracts are paused", statedb.ErrBehind)
 	}
-	// If another change has come first, the decision makes this one void for good. A new party cannot tell, and may have got the
-	// contracts or the chain id by the other change. So it looks for them only at the handover.
-	present, err := state.Group(wire.PartiesHash(p.Before))
-	if err != nil {
-		return err
+	// The decision makes an overtaken change void for good. This node may have got its contracts or its chain id by the other one.
+	if !k.isOvertaken(p) {
+		if err := k.checkNotTaken(p); err != nil {
+			return err
+		}
 	}
-	mayBeVoid := present != statedb.GroupBefore(p) || !wire.Overlaps(identity.Keys, p.Before)
-	if err := cmp.Or(k.checkImportFits(p), k.checkNoCollision(state, p, address, mayBeVoid)); err != nil {
+	if err := k.checkNoCollision(state, p, address); err != nil {
 		return localError{err}
 	}
 	if isTrial {
@@ -115,51 +114,62 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	return nil
 }
 
-// checkImportFits refuses an import that would be void for some of its parties only.
-func (k *Keeper) checkImportFits(p *wire.Proposal) error {
-	if !p.IsImport() || slices.ContainsFunc(p.Contracts, k.Changes.hasParties(p.After())) {
-		return nil
-	}
-	return k.checkNoneTaken(p)
+// isOvertaken reports whether the present parties of a change have signed another one for the same contract or chain id. A second
+// import is void for all its parties only if the first had the same parties.
+func (k *Keeper) isOvertaken(p *wire.Proposal) bool {
+	return slices.ContainsFunc(k.Registry.ChangesFrom(0), func(d *wire.Decided) bool {
+		other := k.ProposalAt(&d.Content().Proposal)
+		return other != nil && slices.Equal(other.Before, p.Before) && (!p.IsImport() || slices.Equal(other.After(), p.After())) &&
+			(slices.ContainsFunc(p.Contracts, other.Names) || p.MovesGroup() && other.Group == p.Group)
+	})
 }
 
-func (k *Keeper) checkNoneTaken(p *wire.Proposal) error {
+// checkNotTaken refuses a change that brings an address or a chain id which another group has on this node.
+func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
+	identity := k.manager.LastIdentity()
 	for _, contract := range p.Contracts {
-		if err := k.CheckNotTaken(k.manager.LastIdentity(), p, contract); err != nil {
-			return err
+		if err := k.CheckNotTaken(identity, p, contract); err != nil {
+			return localError{err}
 		}
 	}
-	return nil
-}
-
-// checkRoomFor refuses to take over an address or a chain id that another group has on this node. Handovers that bring the same
-// one take turns, in the order of their changes. A party can keep this node's signature back, and would otherwise replace what the
-// other handover has brought meanwhile.
-func (k *Keeper) checkRoomFor(change statedb.DecidedChange, h *statedb.Handover) error {
-	now, release := k.Inspect()
-	isBehind := now.State.Block < change.At.Block() || now.Changing.HaveBefore(change.Step(), h.Proposal)
-	if release(); isBehind {
-		return fmt.Errorf("%w, as an earlier change may bring one of the contracts, or their chain id", statedb.ErrBehind)
+	if !p.MovesGroup() {
+		return nil
 	}
 	state, done := k.LatestState()
 	defer done()
-	if err := cmp.Or(k.checkNoneTaken(h.Proposal), k.checkNoCollision(state, h.Proposal, h.Address, false)); err != nil {
-		return localError{err}
+	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
+		isGone := k.Changes.isSuperseded(parties, p) || isAbandoned(identity, parties, k.Size(g.Parties))
+		if g.Origin == p.Group && !p.Concerns(parties) && !isGone {
+			return localError{fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(parties))}
+		}
+		return nil
+	})
+}
+
+// checkNoneComing lets the handovers of one address or chain id take turns, in the order of their changes. A party can keep this
+// node's signature back, and would otherwise replace what the other handover has brought meanwhile.
+func (k *Keeper) checkNoneComing(change statedb.DecidedChange, p *wire.Proposal) error {
+	now, release := k.Inspect()
+	defer release()
+	bringsChainID := func(other ledger.FirstWait) bool {
+		return other.At < change.Step() && p.MovesGroup() && other.Origin == p.Group && !wire.Overlaps(change.Own, other.Before)
+	}
+	if now.State.Block < change.At.Block() || now.Changing.HaveBefore(change.Step(), p) || slices.ContainsFunc(now.Changing, bringsChainID) {
+		return fmt.Errorf("%w, as an earlier change may bring one of the contracts, or their chain id", statedb.ErrBehind)
 	}
 	return nil
 }
 
-// checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces.
-// With mayBeVoid, it allows a group that has the change's own chain id.
-func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, address common.Address, mayBeVoid bool) error {
+// checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces. A
+// handover does not repeat this check, as any member could then block it by opening a group.
+func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, address common.Address) error {
 	identity, network := k.manager.LastIdentity(), k.chain.ChainConfig().ChainID
 	if !p.MovesGroup() {
 		return nil
 	}
 	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), statedb.GroupLeftBehind(p, address).FirstNonce(network)}
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		isAllowed := p.Concerns(parties) || mayBeVoid && g.Origin == p.Group
-		if !isAllowed && slices.Contains(taken, g.FirstNonce(network)) && !k.Changes.isSuperseded(parties, p) {
+		if g.Origin != p.Group && !p.Concerns(parties) && slices.Contains(taken, g.FirstNonce(network)) && !k.Changes.isSuperseded(parties, p) {
 			return fmt.Errorf("the change would share its nonces with %s: propose it again with --new-chain-id", tm.JoinWithAnd(parties))
 		}
 		return nil
@@ -265,7 +275,7 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 		return fmt.Errorf("the parties' states differ at block %d", h.Block)
 	}
 	if change.Handover == nil && expected != (common.Hash{}) && !wire.Overlaps(change.Own, p.Before) {
-		if err := k.checkRoomFor(change, h); err != nil {
+		if err := cmp.Or(k.checkNoneComing(change, p), k.checkNotTaken(p)); err != nil { // it may have come since the change
 			return err
 		}
 	}

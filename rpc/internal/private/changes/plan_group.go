@@ -146,7 +146,7 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 		}
 	}
 	return cmp.Or(err, now.State.EachGroup(identity.Keys, func(g statedb.Lineage, others []string) error {
-		if isAbandoned := now.Sizes[g.Parties] == 0 && len(identity.Departed(others)) > 0; g.Origin == own.Origin && g != own && !isAbandoned {
+		if g.Origin == own.Origin && g != own && !isAbandoned(identity, others, now.Sizes[g.Parties]) {
 			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
 				"remove it from that group's contracts with --new-chain-id", chainID)
 		}
@@ -157,16 +157,16 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 // isSuperseded reports whether this node's copy of a group may be outdated, so that a change can bring its chain id back. That is so if
 // the group may have removed this node, and has no contracts or one of the change's.
 func (c *Changes) isSuperseded(parties []string, p *wire.Proposal) bool {
-	isEmpty := c.Size(wire.PartiesHash(parties)) == 0
-	return c.MayHaveMissedRemoval(c.manager.LastIdentity(), parties) && (isEmpty || slices.ContainsFunc(p.Contracts, c.hasParties(parties)))
-}
-
-// hasParties returns the test whether a contract has these parties now.
-func (c *Changes) hasParties(parties []string) func(common.Address) bool {
-	return func(contract common.Address) bool {
+	isOfGroup := func(contract common.Address) bool {
 		present, _ := c.Contract(contract)
 		return slices.Equal(present, parties)
 	}
+	return c.MayHaveMissedRemoval(c.manager.LastIdentity(), parties) && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
+}
+
+// isAbandoned reports whether a group is of no use any more, so that it need not keep its chain id from others.
+func isAbandoned(identity *tm.Identity, parties []string, contracts int) bool {
+	return contracts == 0 && len(identity.Departed(parties)) > 0
 }
 
 // GroupAfter describes the effect of an open proposal on chain ids, for the contracts as they are now.

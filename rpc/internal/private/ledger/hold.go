@@ -33,10 +33,10 @@ func (all waitingChanges) MayTake(a common.Address, t *wire.Transaction) bool {
 	})
 }
 
-// HaveBefore reports whether one of the changes before a position names a contract or the chain id of a proposal, or may.
+// HaveBefore reports whether one of the changes before a position names a contract of a proposal, or may.
 func (all waitingChanges) HaveBefore(at wire.Position, p *wire.Proposal) bool {
 	return slices.ContainsFunc(all, func(change FirstWait) bool {
-		return change.At < at && (change.LacksText() || slices.ContainsFunc(p.Contracts, change.Names) || p.MovesGroup() && change.Origin == p.Group)
+		return change.At < at && (change.LacksText() || slices.ContainsFunc(p.Contracts, change.Names))
 	})
 }
 
