@@ -7,6 +7,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -62,6 +63,36 @@ func TestKeptClaimTakesNoChainIDThatHasComeSince(t *testing.T) {
 		_, err := c.inventedHandover(change)
 		c.wantError(err, "quorumkit status")
 	})
+}
+
+// D offers A and B a contract with the chain id of A and C. A approves, A and C open their group, and B approves only while C is denied.
+func TestClaimTakesNoChainIDWhileAPartyIsDenied(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, allParties...).upgrade(), 0)
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	c.private(d, 0, nil, box, "A", "B")
+	c.commit(c.all()...)
+	p := &wire.Proposal{Contracts: []common.Address{{9}}, Before: []string{"D"}, Add: ab, Group: wire.PartiesHash(ac), IsTagged: true}
+	change := crypto.CreateAddress(c.account(1), c.nonces[c.account(1)])
+	c.sendUnchecked(d, wire.Transaction{Data: p.Encode(), Parties: abd})
+	c.commit(c.all()...)
+	c.vote(a, 0, change, statedb.ExtensionVote(true))
+	c.commit(c.all()...)
+	if err := a.Open(t.Context(), ac, common.Address{}); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	c.commit(c.all()...)
+	c.edit("C", hasLeft, a, b, d)
+	c.vote(b, 0, change, statedb.ExtensionVote(true))
+
+	decision := wire.Decision{Kind: wire.ApplyVote, Block: c.commit(c.all()...), Proposal: change, Change: a.ProposalAt(&change).ID(change)}
+	m := d.NewMotion(decision, abd, nil)
+	m.SetFlag(wire.FlagBefore, p.Before)
+	m.SetFlag(wire.FlagAfter, abd)
+	d.NameBlock(t.Context(), m)
+	m.Decision.Attachment = make([]byte, statedb.AttachmentNameBytes)
+	_, err := d.Ask(t.Context(), "A", changes.ConsentMessage{ID: "1", Content: m.Decision.Encode(), Parties: abd, IsTrial: true})
+	c.wantError(err, "quorumkit status")
 }
 
 // B adds A to a contract, with the chain id. Before the handover, an outsider opens a group with A that has the same range of nonces.

@@ -156,6 +156,30 @@ func TestApprovedChangeThatAnotherHasOvertakenEnds(t *testing.T) {
 	}
 }
 
+// A and B approve adding D, and B then leaves the contract. While B is down, D approves, and A adds D again. Nobody cheats.
+func TestOvertakenChangeEndsThoughTheNewPartyMissedTheOther(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	a := c.nodes["A"]
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.private(a, 0, nil, box, "B", "D") // so that the chain id stays
+	c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	late, _ := c.propose(a, adding("D", contract))
+	c.commit(c.all()...)
+	c.vote(c.nodes["B"], 0, late, statedb.ExtensionVote(true))
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", removing("B", contract))
+	c.takeAway("B")
+	c.vote(c.nodes["D"], 0, late, statedb.ExtensionVote(true))
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("D", contract))
+	c.startWith("B", c.stores["B"])
+	c.backUp("A") // the restarts end the requests to B
+	c.backUp("D")
+	c.untilState(c.nodes["D"], late, ledger.ChangeVoid)
+}
+
 // B takes A's place in a contract of A and D, with the chain id. D pauses A before it publishes the change, and hands the contract over.
 // It then ends a vote alone that reaches up to the change, which A must not join.
 func TestLeavingPartyJoinsNoVoteAgainstAHandedOverChange(t *testing.T) {

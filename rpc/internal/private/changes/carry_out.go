@@ -114,12 +114,12 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	return nil
 }
 
-// isOvertaken reports whether the present parties of a change have signed another one for the same contract or chain id. A second
+// isOvertaken reports whether a present party of a change has taken part in another one for the same contract or chain id. A second
 // import is void for all its parties only if the first had the same parties.
 func (k *Keeper) isOvertaken(p *wire.Proposal) bool {
 	return slices.ContainsFunc(k.Registry.ChangesFrom(0), func(d *wire.Decided) bool {
 		other := k.ProposalAt(&d.Content().Proposal)
-		return other != nil && slices.Equal(other.Before, p.Before) && (!p.IsImport() || slices.Equal(other.After(), p.After())) &&
+		return other != nil && (wire.Overlaps(other.Before, p.Before) || p.IsImport() && slices.Equal(other.After(), p.After())) &&
 			(slices.ContainsFunc(p.Contracts, other.Names) || p.MovesGroup() && other.Group == p.Group)
 	})
 }
@@ -138,7 +138,7 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	state, done := k.LatestState()
 	defer done()
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		isGone := k.Changes.isSuperseded(parties, p) || isAbandoned(identity, parties, k.Size(g.Parties))
+		isGone := k.Changes.isSuperseded(parties, p) || isAbandoned(identity, g, parties, k.Size(g.Parties))
 		if g.Origin == p.Group && !p.Concerns(parties) && !isGone {
 			return localError{fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(parties))}
 		}

@@ -146,7 +146,7 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 		}
 	}
 	return cmp.Or(err, now.State.EachGroup(identity.Keys, func(g statedb.Lineage, others []string) error {
-		if g.Origin == own.Origin && g != own && !isAbandoned(identity, others, now.Sizes[g.Parties]) {
+		if g.Origin == own.Origin && g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
 			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
 				"remove it from that group's contracts with --new-chain-id", chainID)
 		}
@@ -164,9 +164,10 @@ func (c *Changes) isSuperseded(parties []string, p *wire.Proposal) bool {
 	return c.MayHaveMissedRemoval(c.manager.LastIdentity(), parties) && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
 }
 
-// isAbandoned reports whether a group is of no use any more, so that it need not keep its chain id from others.
-func isAbandoned(identity *tm.Identity, parties []string, contracts int) bool {
-	return contracts == 0 && len(identity.Departed(parties)) > 0
+// isAbandoned reports whether a group may have got its chain id by a false claim, and is of no use any more. It then need not keep
+// that id from others.
+func isAbandoned(identity *tm.Identity, g statedb.Lineage, parties []string, contracts int) bool {
+	return g.Origin != g.Parties && contracts == 0 && len(identity.Departed(parties)) > 0
 }
 
 // GroupAfter describes the effect of an open proposal on chain ids, for the contracts as they are now.
