@@ -44,6 +44,8 @@ func (r *blockRun) runUntagged(c *statedb.Candidate) error {
 			r.reject(c, common.Hash{}, ReasonMismatch)
 		}
 		return nil
+	case !wire.Overlaps(t.Parties, r.manager.LastIdentity().Keys): // it could change a contract that this node has left to those parties
+		return nil
 	}
 	group := r.State.AddGroup(t.Parties)
 	if g := r.Registry.Standing(group); g.IsFinal() && listed == nil {

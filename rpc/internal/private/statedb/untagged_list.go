@@ -42,7 +42,23 @@ func IndexUntagged(batch *pebble.Batch, group common.Hash, block uint64, receipt
 
 // IsProtected reports whether an address has a contract that payloads without tags can no longer change in the block after a state.
 func (r *Registry) IsProtected(state *State, a common.Address) (bool, error) {
-	group, err := r.ProtectedGroupOf(state, a)
+	if group, err := r.ProtectedGroupOf(state, a); group != (common.Hash{}) || err != nil {
+		return err == nil, err
+	}
+	return r.wasLeftFinal(state, a)
+}
+
+// wasLeftFinal reports whether this node has left a contract of a final group. Its copy names the remaining parties, and the node
+// never learns that those are a final group too.
+func (r *Registry) wasLeftFinal(state *State, a common.Address) (bool, error) {
+	if isLeft, err := state.Has(Key(LeftKey, a[:])); !isLeft || err != nil {
+		return false, err
+	}
+	left, block, err := VersionAt(state.From, Key(LeftKey, a[:]), state.Block)
+	if len(left) == 0 || err != nil { // a change without tags in this very block
+		return false, err
+	}
+	group, err := r.ProtectedGroupOf(NewState(state.From, block-1), a)
 	return group != common.Hash{}, err
 }
 
@@ -53,7 +69,7 @@ func (r *Registry) WasFinal(state *State, a common.Address) (bool, error) {
 	return found != nil && r.Standing(found.Parties).IsFinalAfter(state.Block), err
 }
 
-// ProtectedGroupOf returns the group of a contract that IsProtected, and otherwise zero.
+// ProtectedGroupOf returns the group of a contract that IsProtected and that this node has not left, and otherwise zero.
 func (r *Registry) ProtectedGroupOf(state *State, a common.Address) (common.Hash, error) {
 	found, err := state.Account(a)
 	if found == nil || !r.Standing(found.Parties).NeedsTagsIn(state.Block+1) {
