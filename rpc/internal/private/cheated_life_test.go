@@ -99,6 +99,9 @@ func newLife(t *testing.T, seed uint64) *life {
 	}
 	l.publicBox = crypto.CreateAddress(l.account(1), 0)
 	l.public(1, nil, box)
+	for range 2 { // SECURITY.md states that an invented contract at the address of an unused account can pause its transactions
+		l.public(2, &l.publicBox, nil)
+	}
 	for _, parties := range l.groups {
 		_, contract := l.private(l.nodes[parties[0]], 0, nil, box, parties...)
 		l.contracts = append(l.contracts, contract)
@@ -124,7 +127,9 @@ func (l *life) cheating() (parties []string) {
 func (l *life) explainFailure() {
 	for _, party := range honestParties {
 		if l.Failed() {
-			l.Logf("%s: %+v", party, l.nodes[party].Status())
+			now, done := l.nodes[party].Inspect()
+			done()
+			l.Logf("%s: %+v\nwaiting changes: %+v", party, l.nodes[party].Status(), now.Changing)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 					i.counts["refused at the port"]++
 					isOfOtherParties := strings.Contains(answer.Get("error.message").Str, "is private to")
 					if mustAnswer && answer.Get("error").Exists() && !isOfOtherParties && reason != ledger.ReasonNoHistory {
-						i.Fatalf("%s at %s, %s: %s", party, path, question, answer.Raw)
+						i.Fatalf("%s at %s, %s: %s\n%+v", party, path, question, answer.Raw, x.Status())
 					}
 				} else if i.record(result.Raw, node, chain, question, block.Hash()); len(i.changed) > 0 {
 					i.Fatalf("at %s: %s\n%+v", path, i.changed[0], x.Status())

@@ -1,16 +1,12 @@
 package private
 
 import (
-	"crypto/sha512"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/changes"
-	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
-	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // leftFinalBox returns a box of the final group of A and B, which has the value 5, and which A has left since. D has not upgraded,
@@ -55,46 +51,14 @@ func (c *consortium) wantLeftStateLasts(contract common.Address, deliver func())
 func TestRemainingPartyCannotChangeALeftContract(t *testing.T) {
 	t.Parallel()
 	c, contract := leftFinalBox(t)
-	account := c.account(1)
-	text, _ := (&wire.Transaction{
-		Version: wire.Version2, From: account, Nonce: c.nonces[account], To: &contract, Data: write(0, 80), Gas: 1e6, Parties: []string{"B"},
-	}).Encode()
-	hash := sha512.Sum512(text)
-	c.public(1, &wire.MarkerAddress, hash[:])
-	c.wantLeftStateLasts(contract, func() {
-		c.edit("A", func(m *fakeManager) { m.take(hash[:], &tm.Payload{Payload: text, Sender: "B"}) })
-	})
+	deliver := c.untagged("B", wire.Transaction{Version: wire.Version2, To: &contract, Data: write(0, 80), Parties: []string{"B"}})
+	c.wantLeftStateLasts(contract, deliver)
 }
 
 // D was never a party. It offers A a contract at that address, and forges A's approval as in plantedChild.
 func TestOutsiderCannotReplaceALeftContract(t *testing.T) {
 	t.Parallel()
 	c, contract := leftFinalBox(t)
-	d, account := c.nodes["D"], c.account(1)
-	c.edit("D", func(m *fakeManager) { m.isCutOff = true })
 	p := &wire.Proposal{Contracts: []common.Address{contract}, Before: []string{"D"}, Add: []string{"A"}}
-	var address common.Address
-	c.withholding("D", ab, func() {
-		_, address = c.force(d, 1, wire.Transaction{Version: wire.Version2, Data: p.Encode(), Parties: ad})
-	})
-	vote, _ := (&wire.Transaction{
-		Version: wire.Version1, From: account, Nonce: c.nonces[account], To: &address, Data: statedb.ExtensionVote(true), Gas: 1e6, Parties: ad,
-	}).Encode()
-	voteHash := sha512.Sum512(vote)
-	c.public(1, &wire.MarkerAddress, voteHash[:])
-	approved := c.commit(c.all()...)
-	c.wantLeftStateLasts(contract, func() {
-		h := statedb.Handover{Proposal: p, Address: address}
-		part, invented := statedb.StatePart{Contract: contract, Nonce: 1, Code: []byte{0}}, statedb.NewState(nil, 0)
-		invented.AddPart(&part, wire.PartiesHash(ad))
-		stated := statedb.Statement{Block: approved, Digest: (&statedb.Takeover{Handover: h}).DigestOf(invented), Parts: 1}
-		for number, content := range []any{stated, []*statedb.StatePart{&part}} {
-			text, _ := rlp.EncodeToBytes(content)
-			if err := d.Manager.SendLabelled(t.Context(), text, "D", []string{"A"}, h.Label(uint64(number))); err != nil {
-				t.Fatal("setup: ", err)
-			}
-		}
-		c.deliver("D", "A")
-		c.edit("A", func(m *fakeManager) { m.take(voteHash[:], &tm.Payload{Payload: vote, Sender: "A"}) })
-	})
+	c.wantLeftStateLasts(contract, c.forgeOffer(p, wire.Version2))
 }

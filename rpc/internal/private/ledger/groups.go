@@ -91,7 +91,7 @@ func (r *Reader) holderOf(ctx context.Context, chainID, block uint64) (*statedb.
 func (r *Reader) HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, error) {
 	state, done := r.LatestState()
 	defer done()
-	tenures, _, err := state.Tenures(wire.PartiesHash(g.Parties))
+	tenures, _, err := r.Registry.Tenures(state, wire.PartiesHash(g.Parties))
 	if err != nil {
 		return nil, err
 	}
@@ -121,13 +121,14 @@ func (r *Reader) anyGroupWith(ctx context.Context, chainID, block uint64) (*stat
 	if err != nil {
 		return nil, err
 	}
-	for _, g := range groups {
-		if g.ChainID.Uint64() == chainID {
-			r.lastParties.Add(chainID, g.Parties)
-			return g, nil
-		}
+	groups = slices.DeleteFunc(groups, func(g *statedb.Group) bool { return g.ChainID.Uint64() != chainID })
+	if len(groups) == 0 {
+		return nil, errNoGroup(chainID)
 	}
-	return nil, errNoGroup(chainID)
+	// A final group comes first, as a forged change without tags can give another one the same id.
+	g := groups[max(0, slices.IndexFunc(groups, func(g *statedb.Group) bool { return r.Registry.Standing(wire.PartiesHash(g.Parties)).IsFinal() }))]
+	r.lastParties.Add(chainID, g.Parties)
+	return g, nil
 }
 
 func errNoGroup(chainID uint64) error {
@@ -157,7 +158,7 @@ func (r *Reader) GroupNonce(parties []string, account common.Address, block uint
 func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	state, done := r.LatestState()
 	defer done()
-	tenures, _, err := state.Tenures(wire.PartiesHash(g.Parties))
+	tenures, _, err := r.Registry.Tenures(state, wire.PartiesHash(g.Parties))
 	if err != nil {
 		return statedb.GroupChain{}, err
 	}

@@ -57,7 +57,7 @@ func (a *Agreement) judgeFormerHolders(parties []string, block uint64) error {
 	if len(a.holds)+len(a.changing) == 0 {
 		return nil
 	}
-	tenures, origin, err := statedb.NewState(a.Store.Db, a.Head.Number).Tenures(wire.PartiesHash(parties))
+	tenures, origin, err := a.Registry.Tenures(statedb.NewState(a.Store.Db, a.Head.Number), wire.PartiesHash(parties))
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ type Tenure struct {
 
 // Tenures returns the tenures of a group's present chain id that this node knows, the latest first, and the id's origin. The latest
 // is another group's if the change that took the id from this one has not run here.
-func (s *State) Tenures(group common.Hash) ([]Tenure, common.Hash, error) {
+func (r *Registry) Tenures(s *State, group common.Hash) ([]Tenure, common.Hash, error) {
 	present, err := s.Group(group)
 	if err != nil {
 		return nil, present.Origin, err
@@ -60,7 +60,13 @@ func (s *State) Tenures(group common.Hash) ([]Tenure, common.Hash, error) {
 	})
 	all = append(all, tenure(present.Origin, 0)) // an origin is the hash of its first parties, if of any
 	slices.SortStableFunc(all, func(a, b Tenure) int { return cmp.Compare(b.After, a.After) })
-	return all, present.Origin, err
+	// Any member can forge a change without tags. It cannot have brought an id that a final group had at that time.
+	known := slices.Clone(all)
+	return slices.DeleteFunc(all, func(t Tenure) bool {
+		return t.Group != group && !r.Standing(t.Group).NeedsTagsIn(t.After) && slices.ContainsFunc(known, func(other Tenure) bool {
+			return other.After < t.After && (other.IsOpen || t.After < other.Until) && r.Standing(other.Group).IsFinal()
+		})
+	}), present.Origin, err
 }
 
 func (c GroupChain) groupIn(block uint64) (group common.Hash, isFinal bool) {

@@ -35,11 +35,14 @@ func (s *State) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) {
 		s.Changes[string(g.NonceKey(sender))] = wire.Number(next + 1)
 	}
 	t.From, t.Nonce = sender, nonce
-	// A hash keeps its first receipt, even if a cheat has got another group the same chain id, and repeats the transaction there.
-	hash := crypto.Keccak256Hash(t.Signed)
-	hasRun, err := s.Has(Key(AliasKey, hash[:]))
-	if !hasRun {
-		s.SetAlias(hash, t.Marker)
+	// A hash keeps its first receipt, even if a cheat has got another group the same chain id, and repeats the transaction there. But
+	// a payload without a tag can arrive at any time, so its entry has a leading zero, and gives way to a tagged one.
+	alias := Key(AliasKey, crypto.Keccak256(t.Signed))
+	first, err := s.Read(alias)
+	if t.Version >= wire.Version4 && len(first) != common.HashLength {
+		s.Changes[string(alias)] = t.Marker.Bytes()
+	} else if len(first) == 0 {
+		s.Changes[string(alias)] = append([]byte{0}, t.Marker[:]...)
 	}
 	return nil, err
 }
