@@ -53,6 +53,9 @@ func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 			continue // the group with the new key need not be final, and then lists the logs of all groups
 		}
 		port, chain := urls(path), chainAt(urls, path)
+		if i.isOfFormerKey(path) && mustAnswer { // a group that was never opened waits while the node compares payloads with the new key
+			port = OpenPort(i.T, x, i.geth, path)
+		}
 		for _, block := range blocks {
 			for _, question := range i.questions(path, chain, block) {
 				method, params, _ := strings.Cut(question, " ")

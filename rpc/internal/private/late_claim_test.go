@@ -3,6 +3,7 @@ package private
 import (
 	"crypto/sha512"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -10,6 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
@@ -86,33 +88,25 @@ func (c *consortium) nextCreation(i int) common.Address {
 func TestLateClaimOfAChainIDChangesNoSignedReceipt(t *testing.T) {
 	t.Parallel()
 	c, contract := finalBesideOldMember(t, abd)
-	a, group := c.nodes["A"], c.groupAt(c.nodes["A"], abd)
+	group := c.groupAt(c.nodes["A"], abd)
 	claim := c.claimChainID(abd)
 	signed, hash := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
 	repeat := c.untagged("D", wire.Transaction{Version: wire.Version3, Signed: signed, Parties: ad})
 	c.commit(c.all()...)
 	c.relay(c.nodes["D"], signed, abd)
 	c.commit(c.all()...)
-	ports := map[string]Port{}
-	for _, path := range []string{"/", group.Path()} {
-		ports[path] = OpenPort(t, a, c.geth, path)
-	}
-	ask := func(port Port) string {
-		answer := port("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, hash))
-		return answer.Get("result.status").Str + " in block " + answer.Get("result.blockNumber").Str + answer.Get("error").Raw
-	}
-	served := map[string]string{}
-	for path, port := range ports {
-		if served[path] = ask(port); served[path][:3] != "0x1" {
-			t.Fatal("setup: ", path, served[path])
-		}
-	}
+	served := c.receiptText("A", group.Path(), hash)
 	repeat()
 	claim()
-	for path, port := range ports {
-		if now := ask(port); now != served[path] {
-			t.Errorf("at %s, A has served %q, and now serves %q; B serves %q; stopped: %v", path, served[path], now,
-				ask(OpenPort(t, c.nodes["B"], c.geth, path)), a.Status().Stopped)
+	c.wantSameSuccess(served, group.Path(), hash)
+}
+
+// wantSameSuccess checks that A still has the successful receipt that it has served, at the plain URL and at a group's.
+func (c *consortium) wantSameSuccess(served, path string, hash common.Hash) {
+	c.Helper()
+	for _, each := range []string{"/", path} {
+		if now := c.receiptText("A", each, hash); now != served || !strings.HasPrefix(now, "0x1 ") {
+			c.Errorf("at %s, A has served %q, and now serves %q", each, served, now)
 		}
 	}
 }
@@ -128,14 +122,7 @@ func TestOutsiderCannotTakeTheURLOfAFinalGroup(t *testing.T) {
 		c.relay(c.nodes["A"], signed, victims)
 		block := c.commit(c.all()...)
 		c.commit(c.all()...)
-		var tx types.Transaction
-		tx.UnmarshalBinary(signed)
-		signer, _ := types.Sender(types.NewLondonSigner(group.ChainID), &tx)
-		ask := func() string {
-			port := OpenPort(t, c.nodes["A"], c.geth, group.Path())
-			count := port("eth_getTransactionCount", fmt.Sprintf(`["%v","%#x"]`, signer, block))
-			return count.Get("result").Str + count.Get("error").Raw
-		}
+		ask := func() string { return c.nonceText("A", group.Path(), signed, block) }
 		served := ask()
 		claim()
 		if now := ask(); now != served {
@@ -169,19 +156,129 @@ func TestLatePayloadOfAFormerGroupChangesNoSignedReceipt(t *testing.T) {
 	c.untilFinal(a, b, d)
 	c.relay(d, signed, abd)
 	c.commit(c.all()...)
-	ask := func(x *Node) string {
-		answer := OpenPort(t, x, c.geth, group.Path())("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, hash))
-		return answer.Get("result.status").Str + " in block " + answer.Get("result.blockNumber").Str + answer.Get("error").Raw
-	}
-	served := ask(a)
-	if served[:3] != "0x1" {
-		t.Fatal("setup: ", served)
-	}
+	served := c.receiptText("A", group.Path(), hash)
 	repeat()
 	c.untilRead("A")
 	c.commit(c.all()...)
 	c.commit(c.all()...)
-	if now := ask(a); now != served {
-		t.Errorf("A has served %q, and now serves %q; B serves %q; stopped: %v", served, now, ask(b), a.Status().Stopped)
+	c.wantSameSuccess(served, group.Path(), hash)
+}
+
+func (c *consortium) receiptText(party, path string, hash common.Hash) string {
+	answer := OpenPort(c.T, c.nodes[party], c.geth, path)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, hash))
+	return answer.Get("result.status").Str + " " + answer.Get("result.blockNumber").Str + answer.Get("error").Raw
+}
+
+func (c *consortium) nonceText(party, path string, signed []byte, block uint64) string {
+	var tx types.Transaction
+	tx.UnmarshalBinary(signed)
+	signer, _ := types.Sender(types.NewLondonSigner(tx.ChainId()), &tx)
+	count := OpenPort(c.T, c.nodes[party], c.geth, path)("eth_getTransactionCount", fmt.Sprintf(`["%v","%#x"]`, signer, block))
+	return count.Get("result").Str + count.Get("error").Raw
+}
+
+// D delivers its claim and its copy of a signed write first, and only then sends the write to the final group.
+func TestEarlyCopyGivesAHashNoSecondReceipt(t *testing.T) {
+	t.Parallel()
+	c, contract := finalBesideOldMember(t, abd)
+	group := c.groupAt(c.nodes["A"], abd)
+	claim := c.claimChainID(abd)
+	signed, hash := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
+	repeat := c.untagged("D", wire.Transaction{Version: wire.Version3, Signed: signed, Parties: ad})
+	c.commit(c.all()...)
+	repeat()
+	claim()
+	first := c.receiptText("A", group.Path(), hash)
+	c.relay(c.nodes["D"], signed, abd)
+	c.commit(c.all()...)
+	if now := c.receiptText("A", group.Path(), hash); strings.HasPrefix(first, "0x") && now != first {
+		t.Errorf("at the final group's URL, A has served %q, and now serves %q; stopped: %v", first, now, c.nodes["A"].Status().Stopped)
+	}
+}
+
+// D is no party. It publishes its claim before the group of A and B is final, and opens a group with A. It then delivers the claim
+// and upgrades, so that this group becomes final too.
+func TestForgedGroupThatBecomesFinalTakesNoURL(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, allParties...), 0)
+	a := c.nodes["A"]
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	group, claim := c.groupAt(a, ab), c.claimChainID(ab)
+	upgrade := func(parties []string) {
+		for _, party := range parties {
+			c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+		}
+		c.until("the group is final", func() bool { return a.Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinal() })
+		c.commit(c.all()...)
+	}
+	upgrade(ab)
+	if err := c.nodes["D"].Open(t.Context(), ad, common.Address{}); err != nil { // A cannot know of the claim yet
+		t.Fatal("setup: ", err)
+	}
+	signed, _ := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
+	c.relay(a, signed, ab)
+	c.commit(c.all()...)
+	claim()
+	// D's node takes the same forged payloads.
+	c.Lock()
+	for name, payload := range c.managers["A"].payloads {
+		if forged := wire.Decode(payload.Payload); forged != nil && wire.PartiesHash(forged.Parties) == wire.PartiesHash(ad) {
+			c.managers["D"].take([]byte(name), payload)
+		}
+	}
+	c.Unlock()
+	block := c.commit(c.all()...)
+	served := c.nonceText("A", group.Path(), signed, block)
+	upgrade(ad)
+	c.stops["A"]()
+	c.startWith("A", c.stores["A"])
+	last := c.commit(c.nodes["A"])
+	g, err := c.nodes["A"].GroupWithChainID(t.Context(), group.ChainID.Uint64(), last)
+	if now := c.nonceText("A", group.Path(), signed, block); now != served || err != nil || wire.PartiesHash(g.Parties) != wire.PartiesHash(ab) {
+		t.Errorf("the URL of %v is now for %+v, %v; the nonce at block %d was %s and is %s", ab, g, err, block, served, now)
+	}
+}
+
+// D is no party, and has not upgraded. Its forged claim is in the block in which the final group moves its chain id.
+func TestClaimInTheBlockOfAMoveChangesNoNonce(t *testing.T) {
+	t.Parallel()
+	c, contract := finalBesideOldMember(t, ab)
+	a := c.nodes["A"]
+	c.edit("C", func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+	group := c.groupAt(a, ab)
+	change, plan := c.propose(a, adding("C", contract))
+	c.commit(c.all()...)
+	for _, voter := range wire.Without(plan.Voters, "A") {
+		c.vote(c.nodes[voter], 0, change, statedb.ExtensionVote(true))
+	}
+	c.mining.Lock()
+	c.chain.Commit()
+	p := &wire.Proposal{Contracts: []common.Address{{9}}, Before: []string{"D"}, Add: []string{"A"}, Group: wire.PartiesHash(ab)}
+	address := c.nextCreation(1)
+	propose := c.untagged("D", wire.Transaction{Version: wire.Version3, Data: p.Encode(), Parties: ad})
+	vote := c.untagged("A", wire.Transaction{Version: wire.Version1, To: &address, Data: statedb.ExtensionVote(true), Parties: ad})
+	head, _ := c.chain.Client().BlockNumber(t.Context())
+	c.mining.Unlock()
+	c.until("the change is done", func() bool { return c.changeAt(a, change).State == ledger.ChangeDone && c.isComplete(a) })
+	c.commit(c.all()...)
+	after, _ := a.Contract(contract)
+	if len(a.Executor.Registry.StepsIn(head+1)) == 0 || c.groupAt(a, after).ChainID.Cmp(group.ChainID) != 0 {
+		t.Fatal("setup: the chain id has not moved in block ", head+1)
+	}
+	signed, _ := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
+	c.relay(a, signed, after)
+	block := c.commit(c.all()...)
+	c.commit(c.all()...)
+	served := c.nonceText("A", group.Path(), signed, block)
+	c.handOverUntagged(statedb.Handover{Proposal: p, Address: address, Block: head + 1})
+	propose()
+	vote()
+	c.untilRead("A")
+	c.commit(c.all()...)
+	c.commit(c.all()...)
+	if now := c.nonceText("A", group.Path(), signed, block); now != served {
+		t.Errorf("A has served the nonce %s for block %d, and now serves %s; stopped: %v", served, block, now, a.Status().Stopped)
 	}
 }

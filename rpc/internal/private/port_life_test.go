@@ -200,6 +200,7 @@ func (l *portLife) renewKey() {
 	}, l.all()...)
 	l.parties, l.everHad["N"] = []string{"A", "B", "N", "D"}, l.everHad["C"]
 	l.continueCAs("N")
+	l.Log("after block", l.nodes["A"].Block(), "C has the key N")
 	for _, contract := range l.contracts {
 		if parties := l.partiesOf[contract]; slices.Contains(parties, "C") {
 			proposer := oneOf(l.consortium, parties)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -125,8 +126,14 @@ func (r *Reader) anyGroupWith(ctx context.Context, chainID, block uint64) (*stat
 	if len(groups) == 0 {
 		return nil, errNoGroup(chainID)
 	}
-	// A final group comes first, as a forged change without tags can give another one the same id.
-	g := groups[max(0, slices.IndexFunc(groups, func(g *statedb.Group) bool { return r.Registry.Standing(wire.PartiesHash(g.Parties)).IsFinal() }))]
+	// The group that was final first wins, as a forged change without tags can give another one the same id.
+	finalAt := func(g *statedb.Group) uint64 {
+		if standing := r.Registry.Standing(wire.PartiesHash(g.Parties)); standing.IsFinal() {
+			return standing.FinalAt
+		}
+		return math.MaxUint64
+	}
+	g := slices.MinFunc(groups, func(a, b *statedb.Group) int { return cmp.Compare(finalAt(a), finalAt(b)) })
 	r.lastParties.Add(chainID, g.Parties)
 	return g, nil
 }

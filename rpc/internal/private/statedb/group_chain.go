@@ -60,11 +60,11 @@ func (r *Registry) Tenures(s *State, group common.Hash) ([]Tenure, common.Hash, 
 	})
 	all = append(all, tenure(present.Origin, 0)) // an origin is the hash of its first parties, if of any
 	slices.SortStableFunc(all, func(a, b Tenure) int { return cmp.Compare(b.After, a.After) })
-	// Any member can forge a change without tags. It cannot have brought an id that a final group had at that time.
+	// A forged change without tags may have claimed an id before its group was final; see CheckUntagged.
 	known := slices.Clone(all)
 	return slices.DeleteFunc(all, func(t Tenure) bool {
 		return t.Group != group && !r.Standing(t.Group).NeedsTagsIn(t.After) && slices.ContainsFunc(known, func(other Tenure) bool {
-			return other.After < t.After && (other.IsOpen || t.After < other.Until) && r.Standing(other.Group).IsFinal()
+			return other != t && other.After <= t.After && (other.IsOpen || t.After < other.Until) && r.Standing(other.Group).IsFinal()
 		})
 	}), present.Origin, err
 }

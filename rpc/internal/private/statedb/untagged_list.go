@@ -92,7 +92,17 @@ func (r *Registry) CheckUntagged(state *State, p *wire.Proposal) (refusal, err e
 			return ErrFinalGroup, err
 		}
 	}
-	return nil, nil
+	if !p.MovesGroup() {
+		return nil, nil
+	}
+	// Any member can forge a new party's approval, which is all that checks a claim of a chain id.
+	err = state.EachGroup(p.After(), func(g Lineage, _ []string) error {
+		if g.Origin == p.Group && r.Standing(g.Parties).NeedsTagsIn(state.Block+1) {
+			refusal = ErrFinalGroup
+		}
+		return nil
+	})
+	return refusal, err
 }
 
 // Untagged returns the private transaction of versions 1 to 3 that a public one stands for. It returns nil if the payload is
