@@ -282,3 +282,24 @@ func TestClaimInTheBlockOfAMoveChangesNoNonce(t *testing.T) {
 		t.Errorf("A has served the nonce %s for block %d, and now serves %s; stopped: %v", served, block, now, a.Status().Stopped)
 	}
 }
+
+// A leaves a final group's contracts, whose chain id stays with B. D was never a party, and only then claims that id.
+func TestOutsiderCannotTakeTheURLOfALeftGroup(t *testing.T) {
+	t.Parallel()
+	c, contract := finalBesideOldMember(t, ab)
+	a, b := c.nodes["A"], c.nodes["B"]
+	group := c.groupAt(a, ab)
+	c.change(map[string]*Node{"A": a, "B": b}, "B", removing("A", contract))
+	block := c.commit(c.all()...)
+	if g, err := a.GroupWithChainID(t.Context(), group.ChainID.Uint64(), block); err == nil || c.groupAt(b, []string{"B"}).ChainID.Cmp(group.ChainID) != 0 {
+		t.Fatal("setup: the chain id has not gone to B: ", g)
+	}
+	c.claimChainID(ab)()
+	if g, err := a.GroupWithChainID(t.Context(), group.ChainID.Uint64(), c.commit(c.all()...)); err == nil {
+		t.Errorf("on A, the URL of the final group now leads to %v", g.Parties)
+	}
+	signed, _ := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
+	if nonce := c.nonceText("A", group.Path(), signed, c.commit(c.all()...)); strings.HasPrefix(nonce, "0x") {
+		t.Errorf("the port serves that URL again, with the nonce %s", nonce)
+	}
+}

@@ -97,10 +97,15 @@ func (r *Registry) CheckUntagged(state *State, p *wire.Proposal) (refusal, err e
 	}
 	// Any member can forge a new party's approval, which is all that checks a claim of a chain id.
 	err = state.EachGroup(p.After(), func(g Lineage, _ []string) error {
-		if g.Origin == p.Group && r.Standing(g.Parties).NeedsTagsIn(state.Block+1) {
+		standing := r.Standing(g.Parties)
+		if !standing.NeedsTagsIn(state.Block + 1) {
+			return nil
+		}
+		hasHad, err := state.hasHadSince(Lineage{g.Parties, p.Group}, standing.Cutoff)
+		if hasHad {
 			refusal = ErrFinalGroup
 		}
-		return nil
+		return err
 	})
 	return refusal, err
 }
