@@ -84,21 +84,30 @@ func (c *consortium) nextCreation(i int) common.Address {
 	return crypto.CreateAddress(c.account(i), c.nonces[c.account(i)])
 }
 
-// D is a party, and signs a write for the final group. It has first put the same write behind a marker without a tag, for A and D.
-func TestLateClaimOfAChainIDChangesNoSignedReceipt(t *testing.T) {
-	t.Parallel()
+// copiedWrite has D claim the chain id of its final group for A and D, and put a signed write behind a marker without a tag there.
+// It returns the path of the final group's URL. A gets no payload until deliver is called.
+func copiedWrite(t *testing.T) (_ *consortium, path string, signed []byte, hash common.Hash, deliver func()) {
 	c, contract := finalBesideOldMember(t, abd)
 	group := c.groupAt(c.nodes["A"], abd)
 	claim := c.claimChainID(abd)
-	signed, hash := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
+	signed, hash = c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
 	repeat := c.untagged("D", wire.Transaction{Version: wire.Version3, Signed: signed, Parties: ad})
 	c.commit(c.all()...)
+	return c, group.Path(), signed, hash, func() {
+		repeat()
+		claim()
+	}
+}
+
+// D is a party, and signs a write for the final group. It has first put the same write behind a marker without a tag, for A and D.
+func TestLateClaimOfAChainIDChangesNoSignedReceipt(t *testing.T) {
+	t.Parallel()
+	c, path, signed, hash, deliver := copiedWrite(t)
 	c.relay(c.nodes["D"], signed, abd)
 	c.commit(c.all()...)
-	served := c.receiptText("A", group.Path(), hash)
-	repeat()
-	claim()
-	c.wantSameSuccess(served, group.Path(), hash)
+	served := c.receiptText("A", path, hash)
+	deliver()
+	c.wantSameSuccess(served, path, hash)
 }
 
 // wantSameSuccess checks that A still has the successful receipt that it has served, at the plain URL and at a group's.
@@ -180,18 +189,12 @@ func (c *consortium) nonceText(party, path string, signed []byte, block uint64) 
 // D delivers its claim and its copy of a signed write first, and only then sends the write to the final group.
 func TestEarlyCopyGivesAHashNoSecondReceipt(t *testing.T) {
 	t.Parallel()
-	c, contract := finalBesideOldMember(t, abd)
-	group := c.groupAt(c.nodes["A"], abd)
-	claim := c.claimChainID(abd)
-	signed, hash := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
-	repeat := c.untagged("D", wire.Transaction{Version: wire.Version3, Signed: signed, Parties: ad})
-	c.commit(c.all()...)
-	repeat()
-	claim()
-	first := c.receiptText("A", group.Path(), hash)
+	c, path, signed, hash, deliver := copiedWrite(t)
+	deliver()
+	first := c.receiptText("A", path, hash)
 	c.relay(c.nodes["D"], signed, abd)
 	c.commit(c.all()...)
-	if now := c.receiptText("A", group.Path(), hash); strings.HasPrefix(first, "0x") && now != first {
+	if now := c.receiptText("A", path, hash); strings.HasPrefix(first, "0x") && now != first {
 		t.Errorf("at the final group's URL, A has served %q, and now serves %q; stopped: %v", first, now, c.nodes["A"].Status().Stopped)
 	}
 }
