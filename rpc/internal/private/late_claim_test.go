@@ -3,6 +3,7 @@ package private
 import (
 	"crypto/sha512"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -304,5 +305,53 @@ func TestOutsiderCannotTakeTheURLOfALeftGroup(t *testing.T) {
 	signed, _ := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
 	if nonce := c.nonceText("A", group.Path(), signed, c.commit(c.all()...)); strings.HasPrefix(nonce, "0x") {
 		t.Errorf("the port serves that URL again, with the nonce %s", nonce)
+	}
+}
+
+// D is no party. It claims the id that A and B get once their present one moves, and copies their next signed write.
+func TestClaimOfAForeseenChainIDTakesNeitherURLNorReceipt(t *testing.T) {
+	t.Parallel()
+	c, moved := finalBesideOldMember(t, ab)
+	a := c.nodes["A"]
+	_, staying := c.private(a, 0, nil, box, "B")
+	c.edit("C", func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+	foreseen := statedb.GroupLeftBehind(&wire.Proposal{Before: ab}, c.nextCreation(0))
+	c.forgeOffer(&wire.Proposal{Contracts: []common.Address{{9}}, Before: []string{"D"}, Add: []string{"A"}, Group: foreseen.Origin}, wire.Version3)()
+	claimed := c.groupAt(a, ad)
+	if _, err := a.GroupWithChainID(t.Context(), claimed.ChainID.Uint64(), a.Block()); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	request, keeps := adding("C", moved), true
+	request.KeepChainID = &keeps
+	c.change(map[string]*Node{"A": a, "B": c.nodes["B"], "C": c.nodes["C"]}, "A", request)
+	group := c.groupAt(a, ab)
+	if group.ChainID.Cmp(claimed.ChainID) != 0 {
+		t.Fatal("setup: D has not foreseen the chain id")
+	}
+	if g, err := a.GroupWithChainID(t.Context(), group.ChainID.Uint64(), a.Block()); err != nil || !slices.Equal(g.Parties, ab) {
+		t.Errorf("the URL of A and B leads to %+v, %v", g, err)
+	}
+	signed, hash := c.signWith(group.ChainID, group.FirstNonce, &staying, write(0, 5))
+	c.untagged("D", wire.Transaction{Version: wire.Version3, Signed: signed, Parties: ad})()
+	c.commit(c.all()...)
+	if early := c.receiptText("A", "/", hash); strings.HasPrefix(early, "0x") {
+		t.Error("D's copy has given the hash the receipt ", early)
+	}
+	c.relay(a, signed, ab)
+	c.commit(c.all()...)
+	c.wantSameSuccess(c.receiptText("A", "/", hash), group.Path(), hash)
+}
+
+func TestForgedOfferHidesNoPublicContractOrAccount(t *testing.T) {
+	t.Parallel()
+	c, _ := finalBesideOldMember(t, ab)
+	public, unused := c.nextCreation(2), common.Address{9}
+	c.public(2, nil, box)
+	c.public(2, &public, nil)
+	for _, address := range []common.Address{public, c.account(2), unused} {
+		c.forgeOffer(&wire.Proposal{Contracts: []common.Address{address}, Before: []string{"D"}, Add: []string{"A"}}, wire.Version3)()
+		if isTaken := c.nodes["A"].IsPrivate(address); isTaken != (address == unused) {
+			t.Errorf("whether A has a private contract at %v: %v", address, isTaken)
+		}
 	}
 }

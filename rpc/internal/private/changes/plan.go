@@ -1,6 +1,7 @@
 package changes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/rpc"
 
@@ -198,10 +198,7 @@ func (c *Changes) CheckApproval(ctx context.Context, identity *tm.Identity, p *w
 	return c.agreement.Check(ctx, ledger.Scope{Addresses: p.Contracts})
 }
 
-const codesPerBatch = 100
-
-// checkJoining refuses to let a handover replace a public contract or an account, or a private contract whose parties were not all
-// asked. A contract at an account's address would make each transaction of that account wait for the handover.
+// checkJoining refuses to let a handover replace a private contract whose parties were not all asked, or anything public.
 func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *wire.Proposal) error {
 	for _, contract := range p.Contracts {
 		if parties, err := c.WritableParties(contract); err == nil {
@@ -214,25 +211,8 @@ func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *wi
 			}
 		}
 	}
-	for contracts := range slices.Chunk(p.Contracts, codesPerBatch) {
-		codes, nonces := make([]hexutil.Bytes, len(contracts)), make([]hexutil.Uint64, len(contracts))
-		var batch []rpc.BatchElem
-		for i, contract := range contracts {
-			batch = append(batch, rpc.BatchElem{Method: "eth_getCode", Args: []any{contract, "latest"}, Result: &codes[i]},
-				rpc.BatchElem{Method: "eth_getTransactionCount", Args: []any{contract, "latest"}, Result: &nonces[i]})
-		}
-		if err := evm.CallAll(ctx, c.chain.Geth, batch); err != nil {
-			return err
-		}
-		if i := slices.IndexFunc(codes, func(code hexutil.Bytes) bool { return len(code) > 0 }); i >= 0 {
-			return fmt.Errorf("%v is a public contract", contracts[i])
-		}
-		// A creation from /storeraw can leave the nonce 1 in public, if its hash happens to be valid code.
-		if i := slices.IndexFunc(nonces, func(nonce hexutil.Uint64) bool { return nonce > 1 }); i >= 0 {
-			return fmt.Errorf("%v is an account, and no contract", contracts[i])
-		}
-	}
-	return nil
+	refusal, err := c.chain.CheckNotPublic(ctx, p.Contracts, rpc.BlockNumberOrHashWithNumber(rpc.LatestBlockNumber))
+	return cmp.Or(refusal, err)
 }
 
 // UpgradeExtension returns the proposal for an extension, in version 2 or later if all parties run it.

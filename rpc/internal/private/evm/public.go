@@ -3,6 +3,7 @@ package evm
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -75,6 +76,32 @@ func (p *public) Slot(a common.Address, slot common.Hash) (common.Hash, error) {
 	}
 	p.slots[a][slot] = common.BytesToHash(raw)
 	return p.slots[a][slot], nil
+}
+
+const codesPerBatch = 100
+
+// CheckNotPublic refuses addresses that are public contracts or accounts after a block. A private contract there would hide the
+// public one, or make each transaction of the account wait for its handover.
+func (c *Chain) CheckNotPublic(ctx context.Context, addresses []common.Address, at rpc.BlockNumberOrHash) (refusal, err error) {
+	for some := range slices.Chunk(addresses, codesPerBatch) {
+		codes, nonces := make([]hexutil.Bytes, len(some)), make([]hexutil.Uint64, len(some))
+		var batch []rpc.BatchElem
+		for i, a := range some {
+			batch = append(batch, rpc.BatchElem{Method: "eth_getCode", Args: []any{a, at}, Result: &codes[i]},
+				rpc.BatchElem{Method: "eth_getTransactionCount", Args: []any{a, at}, Result: &nonces[i]})
+		}
+		if err := CallAll(ctx, c.Geth, batch); err != nil {
+			return nil, err
+		}
+		if i := slices.IndexFunc(codes, func(code hexutil.Bytes) bool { return len(code) > 0 }); i >= 0 {
+			return fmt.Errorf("%v is a public contract", some[i]), nil
+		}
+		// A creation from /storeraw can leave the nonce 1 in public, if its hash happens to be valid code.
+		if i := slices.IndexFunc(nonces, func(nonce hexutil.Uint64) bool { return nonce > 1 }); i >= 0 {
+			return fmt.Errorf("%v is an account, and no contract", some[i]), nil
+		}
+	}
+	return nil, nil
 }
 
 // CallAll sends a batch, and fails if one of its requests does.

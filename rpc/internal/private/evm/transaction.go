@@ -22,7 +22,7 @@ const PrivateGasFactor = 4
 func (m *Machine) Transaction(ctx context.Context, found *statedb.Results, t statedb.Placed) (*wire.Receipt, error) {
 	receipt := t.Receipt()
 	if t.Signed != nil {
-		if refusal, err := found.State.AdmitSigned(&t, m.Config.ChainID); refusal != nil || err != nil {
+		if refusal, err := found.AdmitSigned(&t, m.Config.ChainID); refusal != nil || err != nil {
 			return receipt.Fail(refusal), err
 		}
 		receipt.From, receipt.Signed = t.From, t.Signed

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -112,30 +111,39 @@ func (r *Reader) HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, er
 	return nil, refusal(ReasonNoHistory, "no group of this node had the chain id %v at block %d", g.ChainID, block)
 }
 
+// anyGroupWith returns the group of this node that has the best claim to a chain id after a block.
 func (r *Reader) anyGroupWith(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
-	if parties, ok := r.lastParties.Get(chainID); ok {
-		if g, err := r.GroupOf(parties, block); err != nil || g.ChainID.Uint64() == chainID {
-			return g, err
-		}
-	}
-	groups, err := r.Groups(ctx, block)
+	config, err := r.chain.RequireConfig()
 	if err != nil {
 		return nil, err
 	}
-	groups = slices.DeleteFunc(groups, func(g *statedb.Group) bool { return g.ChainID.Uint64() != chainID })
-	if len(groups) == 0 {
-		return nil, errNoGroup(chainID)
+	identity, err := r.manager.Identity(ctx)
+	if err != nil {
+		return nil, err
 	}
-	// The group that was final first wins, as a forged change without tags can give another one the same id.
-	finalAt := func(g *statedb.Group) uint64 {
-		if standing := r.Registry.Standing(wire.PartiesHash(g.Parties)); standing.IsFinal() {
-			return standing.FinalAt
+	return readState(r, block, func(state *statedb.State) (*statedb.Group, error) {
+		origin, isKnown := r.origins.Get(chainID)
+		if !isKnown {
+			err := state.EachGroup(identity.Keys, func(g statedb.Lineage, _ []string) error {
+				if g.ChainID(config.ChainID).Uint64() == chainID {
+					origin, isKnown = g.Origin, true
+				}
+				return nil
+			})
+			if !isKnown || err != nil {
+				return nil, cmp.Or(err, errNoGroup(chainID))
+			}
+			r.origins.Add(chainID, origin)
 		}
-		return math.MaxUint64
-	}
-	g := slices.MinFunc(groups, func(a, b *statedb.Group) int { return cmp.Compare(finalAt(a), finalAt(b)) })
-	r.lastParties.Add(chainID, g.Parties)
-	return g, nil
+		holders, err := r.Registry.Holders(state, origin)
+		for _, t := range holders {
+			var parties []string
+			if _, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, t.Group[:]), &parties); err != nil || wire.Overlaps(parties, identity.Keys) {
+				return statedb.Lineage{Parties: t.Group, Origin: origin}.Describe(config.ChainID, parties), err
+			}
+		}
+		return nil, cmp.Or(err, errNoGroup(chainID))
+	})
 }
 
 func errNoGroup(chainID uint64) error {

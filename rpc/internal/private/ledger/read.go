@@ -17,11 +17,11 @@ type Reader struct {
 	manager   *tm.Client
 	agreement *Agreement
 
-	lastParties *lru.Cache[uint64, []string] // by the chain id of their group, which may have moved since
+	origins *lru.Cache[uint64, common.Hash] // by chain id
 }
 
 func NewReader(x *Executor) *Reader {
-	return &Reader{x.Ledger, x.Chain, x.Manager, x.Agreement, lru.NewCache[uint64, []string](statedb.MaxCachedGroups)}
+	return &Reader{x.Ledger, x.Chain, x.Manager, x.Agreement, lru.NewCache[uint64, common.Hash](statedb.MaxCachedGroups)}
 }
 
 // readState reads from the state after a block.

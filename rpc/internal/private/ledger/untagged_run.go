@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -79,6 +80,12 @@ func (r *blockRun) applyChange(address common.Address) error {
 	}
 	if refusal, err := r.Registry.CheckUntagged(r.State, p); refusal != nil || err != nil || p.IsTagged {
 		return err
+	}
+	if len(p.Joining()) > 0 { // a new party checks this before it approves, but any member can forge that approval
+		refusal, err := r.chain.CheckNotPublic(r.ctx, p.Contracts, rpc.BlockNumberOrHashWithHash(r.block.Hash, false))
+		if refusal != nil || err != nil {
+			return err
+		}
 	}
 	identity, err := r.manager.Identity(r.ctx)
 	if err != nil {

@@ -61,7 +61,10 @@ func (s *State) conflictsWithEarlier(p *wire.Proposal, address common.Address) (
 		return false, nil
 	}
 	// The author of a notice chooses its address, and so could bring back a chain id that has gone to other parties.
-	return s.hasBeen(GroupLeftBehind(p, address), 0)
+	left := GroupLeftBehind(p, address)
+	present, groupErr := s.Group(left.Parties)
+	all, err := s.claims(left.Origin)
+	return present == left || slices.ContainsFunc(all, func(t Tenure) bool { return t.Group == left.Parties }), errors.Join(groupErr, err)
 }
 
 // CanApply checks a proposal against the contracts. Only their present parties can do that.

@@ -119,27 +119,6 @@ func GroupLeftBehind(p *wire.Proposal, address common.Address) Lineage {
 	return Lineage{before, crypto.Keccak256Hash([]byte("quorumkit group after a move"), before[:], address[:])}
 }
 
-// hasHadSince reports whether some parties have had an origin at the end of a block, or later.
-func (s *State) hasHadSince(g Lineage, since uint64) (bool, error) {
-	first, err := NewState(s.From, since).Group(g.Parties)
-	if first == g || err != nil {
-		return err == nil, err
-	}
-	return s.hasBeen(g, since)
-}
-
-// hasBeen reports whether some parties have an origin, or have got it by a move since a block.
-func (s *State) hasBeen(g Lineage, since uint64) (bool, error) {
-	present, err := s.Group(g.Parties)
-	isFound := present == g
-	err = errors.Join(err, Each(s.From, Key(OriginKey, g.Parties[:]), nil, func(versioned, origin []byte) (bool, error) {
-		_, block := versionOf(versioned)
-		isFound = isFound || since <= block && block <= s.Block && common.BytesToHash(origin) == g.Origin
-		return !isFound, nil
-	}))
-	return isFound, err
-}
-
 // ReplaceGroup gives some parties exactly this origin and these nonces.
 func (s *State) ReplaceGroup(parties, origin common.Hash, nonces []AccountNonce) error {
 	g := Lineage{parties, origin}

@@ -1,9 +1,6 @@
 package statedb
 
 import (
-	"cmp"
-	"slices"
-
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
@@ -17,7 +14,6 @@ import (
 type GroupChain struct {
 	ID   uint64
 	Eras []Era // the latest first
-
 }
 
 // An Era is a time in which a final group has had the chain id.
@@ -28,46 +24,6 @@ type Era struct {
 
 // NoGroup has the eras in which none of this node's groups had a chain id. Its chain then lists no private results.
 var NoGroup = common.MaxHash
-
-// A Tenure is a time in which a group has had a chain id.
-type Tenure struct {
-	Group        common.Hash
-	After, Until uint64 // blocks
-	IsOpen       bool   // the group still has the id, and Until is the state's block
-}
-
-// Tenures returns the tenures of a group's present chain id that this node knows, the latest first, and the id's origin. The latest
-// is another group's if the change that took the id from this one has not run here.
-func (r *Registry) Tenures(s *State, group common.Hash) ([]Tenure, common.Hash, error) {
-	present, err := s.Group(group)
-	if err != nil {
-		return nil, present.Origin, err
-	}
-	var all []Tenure
-	until := map[common.Hash]uint64{}
-	tenure := func(holder common.Hash, after uint64) Tenure {
-		return Tenure{holder, after, cmp.Or(until[holder], s.Block), until[holder] == 0}
-	}
-	err = Each(s.From, Key(OriginKey), nil, func(versioned, origin []byte) (bool, error) { // each group's latest first
-		key, block := versionOf(versioned)
-		if holder := common.Hash(key[1:]); block <= s.Block {
-			if common.BytesToHash(origin) == present.Origin {
-				all = append(all, tenure(holder, block))
-			}
-			until[holder] = block
-		}
-		return true, nil
-	})
-	all = append(all, tenure(present.Origin, 0)) // an origin is the hash of its first parties, if of any
-	slices.SortStableFunc(all, func(a, b Tenure) int { return cmp.Compare(b.After, a.After) })
-	// A forged change without tags may have claimed an id before its group was final; see CheckUntagged.
-	known := slices.Clone(all)
-	return slices.DeleteFunc(all, func(t Tenure) bool {
-		return t.Group != group && !r.Standing(t.Group).NeedsTagsIn(t.After) && slices.ContainsFunc(known, func(other Tenure) bool {
-			return other != t && other.After <= t.After && (other.IsOpen || t.After < other.Until) && r.Standing(other.Group).IsFinal()
-		})
-	}), present.Origin, err
-}
 
 func (c GroupChain) groupIn(block uint64) (group common.Hash, isFinal bool) {
 	for _, e := range c.Eras {

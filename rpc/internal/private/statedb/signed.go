@@ -14,7 +14,8 @@ import (
 const UnusedNonce = 1 << 62
 
 // AdmitSigned checks a signed transaction, uses up its nonce, and replaces the marker's sender and nonce in t with its own.
-func (s *State) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) {
+func (r *Results) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) {
+	s := r.State
 	g, err := s.Group(s.AddGroup(t.Parties))
 	if err != nil {
 		return nil, err
@@ -35,6 +36,9 @@ func (s *State) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) {
 		s.Changes[string(g.NonceKey(sender))] = wire.Number(next + 1)
 	}
 	t.From, t.Nonce = sender, nonce
+	if isOutranked, err := r.groups.isOutranked(s, g); isOutranked || err != nil { // the hash belongs to the other group's chain
+		return nil, err
+	}
 	// A hash keeps its first receipt, even if a cheat has got another group the same chain id, and repeats the transaction there. But
 	// a payload without a tag can arrive at any time, so its entry has a leading zero, and gives way to a tagged one.
 	alias := Key(AliasKey, crypto.Keccak256(t.Signed))

@@ -96,18 +96,10 @@ func (r *Registry) CheckUntagged(state *State, p *wire.Proposal) (refusal, err e
 		return nil, nil
 	}
 	// Any member can forge a new party's approval, which is all that checks a claim of a chain id.
-	err = state.EachGroup(p.After(), func(g Lineage, _ []string) error {
-		standing := r.Standing(g.Parties)
-		if !standing.NeedsTagsIn(state.Block + 1) {
-			return nil
-		}
-		hasHad, err := state.hasHadSince(Lineage{g.Parties, p.Group}, standing.Cutoff)
-		if hasHad {
-			refusal = ErrFinalGroup
-		}
-		return err
-	})
-	return refusal, err
+	if isTaken, err := r.wasOfFinalGroup(state, p.Group); isTaken || err != nil {
+		return ErrFinalGroup, err
+	}
+	return nil, nil
 }
 
 // Untagged returns the private transaction of versions 1 to 3 that a public one stands for. It returns nil if the payload is
