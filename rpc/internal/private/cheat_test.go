@@ -41,10 +41,14 @@ func (c cheat) node() *Node { return c.nodes[c.party] }
 
 func (c cheat) act() {
 	c.isPlausible = c.IntN(4) == 0
-	oneOf(c.consortium, []func(){
+	tricks := []func(){
 		c.sendRecord, c.sendRecord, c.sendRecord, c.sendRecord, c.sendPayload, c.sendPayload, c.sendPayload, c.sendPayload,
 		c.withholdWrite, c.repeatTransaction, c.publishKeptRecord, c.sendDigest, c.sendStatement, c.deliverLate,
-	})()
+	}
+	if c.hasOldMember {
+		tricks = append(tricks, c.forgeChange, c.forgeChange, c.forgeWrite, c.copySigned, c.copySigned, c.deliverForged, c.deliverForged)
+	}
+	oneOf(c.consortium, tricks)()
 }
 
 // vary replaces up to two fields of the message that a pointer points to.
@@ -382,9 +386,11 @@ func (c cheat) sendStatement() {
 }
 
 // deliverLate gives a party all the cheat's own payloads, also those that are not for that party.
-func (c cheat) deliverLate() {
+func (c cheat) deliverLate() { c.deliverLateTo(oneOf(c.consortium, honestParties)) }
+
+func (c cheat) deliverLateTo(party string) {
 	own := c.managers[c.party]
-	c.edit(oneOf(c.consortium, honestParties), func(m *fakeManager) {
+	c.edit(party, func(m *fakeManager) {
 		for _, hash := range slices.Sorted(maps.Keys(own.payloads)) {
 			if payload := own.payloads[hash]; payload.Sender == c.party && m.payloads[hash] == nil && !c.isExpelled {
 				m.take([]byte(hash), payload)

@@ -23,6 +23,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // A generated life of A, B and C with one or two cheats. It checks the promises of docs/explanation/private-finality.md:
@@ -83,6 +84,8 @@ type life struct {
 	records   [][]byte
 	names     [][]byte
 	hashes    []common.Hash
+	forged    []*tm.Payload
+	claimants [][]string // parties to which a forged change gives a chain id
 }
 
 func newLife(t *testing.T, seed uint64) *life {
@@ -92,7 +95,11 @@ func newLife(t *testing.T, seed uint64) *life {
 	if len(cheating) > 1 {
 		l.groups = append(l.groups, []string{"A", "C", "D", "E"})
 	}
-	l.indexer = newIndexer(newNetwork(t, slices.Concat(honestParties, cheating)...).upgrade(), seed)
+	n := newNetwork(t, slices.Concat(honestParties, cheating)...)
+	if n.hasOldMember = seed/2%2 == 1; !n.hasOldMember {
+		n.upgrade()
+	}
+	l.indexer = newIndexer(n, seed)
 	l.indexed, l.oneIn = honestParties[seed%3], 30
 	for _, party := range cheating {
 		l.cheats = append(l.cheats, cheat{life: l, party: party})
@@ -107,10 +114,16 @@ func newLife(t *testing.T, seed uint64) *life {
 		l.contracts = append(l.contracts, contract)
 	}
 	created := l.commit(l.all()...)
-	l.awaitTagsOnly(l.honest()...)
+	if l.signNextStored(); l.hasOldMember {
+		old := l.manager(oldMember)
+		l.edit("A", func(*fakeManager) { l.managers[oldMember] = old }, l.all()...)
+		l.upgradeBesideOldMember()
+		l.finalFrom = l.commit(l.all()...)
+	} else {
+		l.awaitTagsOnly(l.honest()...)
+	}
 	l.firstBlock = l.commit(l.all()...)
-	l.signNextStored()
-	l.observe(l.blockAt(created))
+	l.observe(l.blockAt(max(created, l.finalFrom)))
 	l.setRecoveryWait(20 * time.Millisecond) // senders refuse at once
 	return l
 }
@@ -138,13 +151,16 @@ func (l *life) round() {
 	first := l.nodes["A"].Block()
 	for range 1 + l.IntN(3) {
 		oneOf(l.consortium, l.cheats).act()
+		l.awaitOldBlocks()
 	}
 	for range 1 + l.IntN(2) {
 		l.honestStep()
+		l.awaitOldBlocks()
 	}
 	head := l.commit(l.all()...)
+	l.awaitOldBlocks()
 	l.checkUndisturbed()
-	blocks := append(l.blocksFrom(min(first+1, head), head), l.blockAt(1+l.Uint64N(head)))
+	blocks := append(l.blocksFrom(min(first+1, head), head), l.blockAt(head-l.Uint64N(head-l.finalFrom)))
 	l.observe(blocks...)
 	l.askPort(blocks)
 	l.accident()
@@ -155,6 +171,8 @@ func (l *life) honestStep() {
 	x, contract := l.nodes[party], oneOf(l.consortium, l.contracts[undisturbedBoxes:])
 	parties, _ := x.WritableParties(contract)
 	switch action := l.IntN(100); {
+	case action < 7:
+		l.sendSigned()
 	case action < 15:
 		l.writeUndisturbed(dealBox)
 	case action < 20:
@@ -290,6 +308,11 @@ func (l *life) accident() {
 		return
 	}
 	l.commit(l.all()...)
+	l.awaitOldBlocks()
+	l.untilServed()
+}
+
+func (l *life) untilServed() {
 	for _, x := range l.honest() {
 		l.until("the undisturbed groups are served", func() bool {
 			return x.Judge(x.Block(), ledger.Scope{Parties: ab}) == nil && x.Judge(x.Block(), ledger.Scope{Parties: abc}) == nil
@@ -350,8 +373,16 @@ func (c *consortium) goBack(to uint64) {
 func (l *life) checkUndisturbed() {
 	for _, tx := range l.undisturbed {
 		l.wantReceipt(tx, "", l.nodes["A"], l.nodes["B"])
+		for _, party := range ab {
+			if hash, isSigned := l.aliases[tx]; isSigned {
+				if marker, _ := l.nodes[party].Marker(hash); marker != tx {
+					l.Errorf("on %s, the signed transaction behind %v has the marker %v", party, tx, marker)
+				}
+			}
+		}
 	}
 	l.undisturbed = nil
+	l.checkChainIDs()
 	for _, x := range l.honest() {
 		if x.IsPrivate(l.publicBox) {
 			l.Error("a public contract has become private")
@@ -384,6 +415,9 @@ func (l *life) observeBlock(whole *types.Block) (refusals int) {
 	for _, party := range honestParties {
 		x := l.nodes[party]
 		for _, contract := range l.contracts {
+			if l.isInvented(party, contract) {
+				continue
+			}
 			refusals += l.observeContract(party, contract, whole)
 			if parties, isKnown := x.Contract(contract); isKnown && !slices.Contains(parties, party) && !slices.Contains(l.mayLeave[party], contract) {
 				l.Errorf("%s has lost %v to %q without its consent", party, contract, parties)
@@ -393,10 +427,10 @@ func (l *life) observeBlock(whole *types.Block) (refusals int) {
 			if hash := tx.Hash(); x.Judge(block, ledger.Scope{Transaction: &hash}) != nil {
 				refusals++
 			} else if receipt, err := x.Receipt(hash, block); err == nil && l.isSameAnswer(x, block, ledger.Scope{Transaction: &hash}) {
-				if receipt != nil && receipt.Group == (common.Hash{}) && !l.isOfHonestParty(party, tx) {
+				if receipt != nil && receipt.Group == (common.Hash{}) && !l.hasOldMember && !l.isOfHonestParty(party, tx) {
 					l.Errorf("%s has a receipt for a payload without a tag: %+v", party, receipt)
-				} else if receipt != nil && receipt.Group == (common.Hash{}) {
-					receipt = nil // the note that a node shows for a copy of its own marker
+				} else if receipt != nil && !isOfFinalGroup(x, receipt) {
+					receipt = nil // it is of no final group, like the note that a node shows for a copy of its own marker
 				}
 				text, _ := json.Marshal(receipt)
 				if l.record(string(text), party, hash, whole.Hash()); receipt != nil {
@@ -404,7 +438,7 @@ func (l *life) observeBlock(whole *types.Block) (refusals int) {
 				}
 			}
 		}
-		if incidents := x.Status().Incidents; len(incidents) > 0 {
+		if incidents := l.incidents(x); len(incidents) > 0 {
 			l.Error(party, incidents)
 		}
 	}
@@ -525,7 +559,7 @@ func (l *life) checkWayOut() {
 	for _, contract := range l.contracts {
 		l.commit(l.honest()...)
 		for _, party := range honestParties {
-			if parties, err := l.nodes[party].WritableParties(contract); err == nil {
+			if parties, err := l.nodes[party].WritableParties(contract); err == nil && !l.isInvented(party, contract) {
 				l.checkWrite(party, contract, parties)
 				break
 			}
@@ -550,7 +584,7 @@ func (l *life) checkWrite(party string, contract common.Address, parties []strin
 func (l *life) checkRebuild() {
 	observeAll := func() []*types.Block {
 		l.untilFree(l.honest()...)
-		blocks := l.blocksFrom(1, l.nodes["A"].Block())
+		blocks := l.blocksFrom(l.finalFrom+1, l.nodes["A"].Block())
 		if refusals := l.observe(blocks...); refusals > 0 {
 			l.Fatal(refusals, "questions are refused in the end")
 		}
@@ -571,7 +605,7 @@ func (l *life) checkGuard() {
 	l.wantReceipt(marker, "", l.nodes["A"])
 	a := l.damageLastPayload("A", write(3, 2))
 	l.until("the node has run all its groups", func() bool { return len(a.CurrentHolds()) == 0 })
-	if incidents := a.Status().Incidents; len(incidents) != 1 || incidents[0].Block != block {
+	if incidents := l.incidents(a); len(incidents) != 1 || incidents[0].Block != block {
 		l.Errorf("the guard has not named block %d: %v", block, incidents)
 	}
 }

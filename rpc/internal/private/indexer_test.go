@@ -24,6 +24,7 @@ type indexer struct {
 	urls      map[string][]string         // of the groups that each node has been in, by its name
 	aliases   map[common.Hash]common.Hash // the signed hashes, by marker
 	oneIn     uint32                      // of the questions is asked, always the same ones
+	finalFrom uint64                      // a block in which all groups were final, if they began without tags
 }
 
 func newIndexer(n *network, seed uint64) *indexer {
@@ -40,7 +41,7 @@ func newIndexer(n *network, seed uint64) *indexer {
 func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 	x, node := i.nodes[party], i.managers[party].name // a node keeps its name with a new key
 	for _, contract := range i.contracts {
-		if parties, err := x.WritableParties(contract); err == nil {
+		if parties, err := x.WritableParties(contract); err == nil && !i.isInvented(party, contract) {
 			i.urls[node] = wire.Union(i.urls[node], []string{i.groupAt(x, parties).Path(), i.listedURL(parties)})
 		}
 	}
@@ -49,6 +50,9 @@ func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 	}
 	urls := i.ports[x]
 	for _, path := range append([]string{"/", "/ordered"}, i.urls[node]...) {
+		if i.hasOldMember && !strings.HasPrefix(path, "/private/") {
+			continue // it also shows the groups that are not final
+		}
 		if i.isOfFormerKey(path) && !x.Journal.IsTagsOnly.Load() {
 			continue // the group with the new key need not be final, and then lists the logs of all groups
 		}
@@ -57,7 +61,7 @@ func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 			port = OpenPort(i.T, x, i.geth, path)
 		}
 		for _, block := range blocks {
-			for _, question := range i.questions(path, chain, block) {
+			for _, question := range i.questions(x, path, chain, block) {
 				method, params, _ := strings.Cut(question, " ")
 				answer := port(method, params)
 				result, reason := answer.Get("result"), answer.Get("error.data.reason").Str
@@ -98,14 +102,14 @@ func chainAt(urls func(string) Port, path string) string {
 	return urls(path)("eth_chainId", "[]").Get("result").Str
 }
 
-func (i *indexer) questions(path, chain string, block *types.Block) (all []string) {
+func (i *indexer) questions(x *Node, path, chain string, block *types.Block) (all []string) {
 	add := func(format string, values ...any) {
 		if question := fmt.Sprintf(format, values...); chain != "" && crc32.ChecksumIEEE([]byte(chain+question))%i.oneIn == 0 {
 			all = append(all, question)
 		}
 	}
 	number := block.NumberU64()
-	add(`eth_getLogs [{"fromBlock":"0x0","toBlock":"0x%x"}]`, number)
+	add(`eth_getLogs [{"fromBlock":"0x%x","toBlock":"0x%x"}]`, i.finalFrom, number)
 	add(`eth_getBlockReceipts ["0x%x"]`, number)
 	if !strings.HasPrefix(chain, "/") { // elsewhere a block's bloom admits everything while a group is paused
 		add(`eth_getBlockByNumber ["0x%x",true]`, number)
@@ -115,7 +119,7 @@ func (i *indexer) questions(path, chain string, block *types.Block) (all []strin
 		add(`eth_getTransactionCount ["%v","0x%x"]`, i.account(3), number)
 	}
 	for _, contract := range append([]common.Address{i.publicBox}, i.contracts...) {
-		add(`eth_getLogs [{"fromBlock":"0x0","toBlock":"0x%x","address":"%v"}]`, number, contract)
+		add(`eth_getLogs [{"fromBlock":"0x%x","toBlock":"0x%x","address":"%v"}]`, i.finalFrom, number, contract)
 		if chain == "/" {
 			add(`eth_getStorageAt ["%v","0x0","0x%x"]`, contract, number)
 		} else if isOfGroup {
@@ -129,6 +133,11 @@ func (i *indexer) questions(path, chain string, block *types.Block) (all []strin
 		}
 	}
 	for _, tx := range block.Transactions() {
+		if i.hasOldMember && isPrivateLike(tx) {
+			if receipt, _ := x.Receipt(tx.Hash(), number); receipt == nil || !isOfFinalGroup(x, receipt) {
+				continue
+			}
+		}
 		add(`eth_getTransactionReceipt ["%v"]`, tx.Hash())
 		if alias, isSigned := i.aliases[tx.Hash()]; isSigned {
 			add(`eth_getTransactionReceipt ["%v"]`, alias)

@@ -45,17 +45,22 @@ func (c *consortium) untagged(sender string, t wire.Transaction) (deliver func()
 	}
 }
 
-// handOverUntagged has D give A an invented state for a change without tags.
-func (c *consortium) handOverUntagged(h statedb.Handover) {
-	part, invented := statedb.StatePart{Contract: h.Contracts[0], Nonce: 1, Code: []byte{0}}, statedb.NewState(nil, 0)
-	invented.AddPart(&part, wire.PartiesHash(ad))
+// inventState has a cheat send some parties an invented state for a change without tags.
+func (c *consortium) inventState(cheat string, h statedb.Handover, recipients ...string) {
+	part, invented := statedb.StatePart{Contract: h.Contracts[0], Nonce: 1, Code: inventedCode}, statedb.NewState(nil, 0)
+	invented.AddPart(&part, wire.PartiesHash(h.After()))
 	stated := statedb.Statement{Block: h.Block, Digest: (&statedb.Takeover{Handover: h}).DigestOf(invented), Parts: 1}
 	for number, content := range []any{stated, []*statedb.StatePart{&part}} {
 		text, _ := rlp.EncodeToBytes(content)
-		if err := c.nodes["D"].Manager.SendLabelled(c.Context(), text, "D", []string{"A"}, h.Label(uint64(number))); err != nil {
+		if err := c.nodes[cheat].Manager.SendLabelled(c.Context(), text, cheat, recipients, h.Label(uint64(number))); err != nil {
 			c.Fatal("setup: ", err)
 		}
 	}
+}
+
+// handOverUntagged has D give A an invented state for a change without tags.
+func (c *consortium) handOverUntagged(h statedb.Handover) {
+	c.inventState("D", h, "A")
 	c.deliver("D", "A")
 }
 
@@ -210,14 +215,7 @@ func TestForgedGroupThatBecomesFinalTakesNoURL(t *testing.T) {
 	c.private(a, 0, nil, box, "D")
 	c.commit(c.all()...)
 	group, claim := c.groupAt(a, ab), c.claimChainID(ab)
-	upgrade := func(parties []string) {
-		for _, party := range parties {
-			c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
-		}
-		c.until("the group is final", func() bool { return a.Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinal() })
-		c.commit(c.all()...)
-	}
-	upgrade(ab)
+	c.upgradeUntilFinal(ab...)
 	if err := c.nodes["D"].Open(t.Context(), ad, common.Address{}); err != nil { // A cannot know of the claim yet
 		t.Fatal("setup: ", err)
 	}
@@ -235,7 +233,7 @@ func TestForgedGroupThatBecomesFinalTakesNoURL(t *testing.T) {
 	c.Unlock()
 	block := c.commit(c.all()...)
 	served := c.nonceText("A", group.Path(), signed, block)
-	upgrade(ad)
+	c.upgradeUntilFinal(ad...)
 	c.stops["A"]()
 	c.startWith("A", c.stores["A"])
 	last := c.commit(c.nodes["A"])
@@ -316,16 +314,12 @@ func TestClaimOfAForeseenChainIDTakesNeitherURLNorReceipt(t *testing.T) {
 	_, staying := c.private(a, 0, nil, box, "B")
 	c.edit("C", func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
 	foreseen := statedb.GroupLeftBehind(&wire.Proposal{Before: ab}, c.nextCreation(0))
-	c.forgeOffer(&wire.Proposal{Contracts: []common.Address{{9}}, Before: []string{"D"}, Add: []string{"A"}, Group: foreseen.Origin}, wire.Version3)()
-	claimed := c.groupAt(a, ad)
-	if _, err := a.GroupWithChainID(t.Context(), claimed.ChainID.Uint64(), a.Block()); err != nil {
-		t.Fatal("setup: ", err)
-	}
+	claim := c.forgeOffer(&wire.Proposal{Contracts: []common.Address{{9}}, Before: []string{"D"}, Add: []string{"A"}, Group: foreseen.Origin}, wire.Version3)
 	request, keeps := adding("C", moved), true
 	request.KeepChainID = &keeps
 	c.change(map[string]*Node{"A": a, "B": c.nodes["B"], "C": c.nodes["C"]}, "A", request)
 	group := c.groupAt(a, ab)
-	if group.ChainID.Cmp(claimed.ChainID) != 0 {
+	if claim(); group.ChainID.Cmp(c.groupAt(a, ad).ChainID) != 0 {
 		t.Fatal("setup: D has not foreseen the chain id")
 	}
 	if g, err := a.GroupWithChainID(t.Context(), group.ChainID.Uint64(), a.Block()); err != nil || !slices.Equal(g.Parties, ab) {

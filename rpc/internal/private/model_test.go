@@ -191,7 +191,7 @@ func (n *network) digests(x *Node) map[common.Address]common.Hash {
 func (n *network) isComplete(x *Node) bool {
 	cursor, err := x.Store.Cursor() // before the status: an arrival can undo blocks
 	status := x.Status()
-	if err != nil || cursor == nil || status.Block != status.Head || len(status.Stopped) > 0 {
+	if err != nil || cursor == nil || status.Block != status.Head || len(n.stoppedContracts(x, status)) > 0 {
 		return false
 	}
 	keys := x.Manager.LastIdentity().Keys

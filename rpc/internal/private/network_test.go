@@ -55,6 +55,7 @@ type network struct {
 
 	recoveryWait   atomic.Int64  // of all nodes, as a time.Duration
 	comparisonWait time.Duration // of the nodes that start later; they never stop waiting by default
+	hasOldMember   bool          // see old_member_test.go
 
 	sync.Mutex
 	managers map[string]*fakeManager

@@ -136,10 +136,10 @@ func (r *Reader) anyGroupWith(ctx context.Context, chainID, block uint64) (*stat
 			r.origins.Add(chainID, origin)
 		}
 		holders, err := r.Registry.Holders(state, origin)
-		for _, t := range holders {
+		for _, group := range holders {
 			var parties []string
-			if _, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, t.Group[:]), &parties); err != nil || wire.Overlaps(parties, identity.Keys) {
-				return statedb.Lineage{Parties: t.Group, Origin: origin}.Describe(config.ChainID, parties), err
+			if _, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, group[:]), &parties); err != nil || wire.Overlaps(parties, identity.Keys) {
+				return statedb.Lineage{Parties: group, Origin: origin}.Describe(config.ChainID, parties), err
 			}
 		}
 		return nil, cmp.Or(err, errNoGroup(chainID))

@@ -3,6 +3,7 @@ package statedb
 import (
 	"fmt"
 	"math/big"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -36,8 +37,8 @@ func (r *Results) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) 
 		s.Changes[string(g.NonceKey(sender))] = wire.Number(next + 1)
 	}
 	t.From, t.Nonce = sender, nonce
-	if isOutranked, err := r.groups.isOutranked(s, g); isOutranked || err != nil { // the hash belongs to the other group's chain
-		return nil, err
+	if holders, err := r.groups.Holders(s, g.Origin); len(holders) > 0 && !slices.Contains(holders, g.Parties) || err != nil {
+		return nil, err // the hash belongs to the chain of another group
 	}
 	// A hash keeps its first receipt, even if a cheat has got another group the same chain id, and repeats the transaction there. But
 	// a payload without a tag can arrive at any time, so its entry has a leading zero, and gives way to a tagged one.

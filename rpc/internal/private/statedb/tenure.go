@@ -40,44 +40,45 @@ func (s *State) claims(origin common.Hash) ([]Tenure, error) {
 	return all, err
 }
 
-// rank orders the claims of a chain id, the best first: those that no payload without a tag can have made, then the groups in the
-// order in which they have become final, and then the rest. So no later forgery takes an id from a final group.
+// notFinal is the rank of a tenure in which the group has never needed tags.
+const notFinal = math.MaxUint64
+
+// rank orders the claims of a chain id, the best first: those that no payload without a tag can have made, and then the groups in the
+// order in which they have become final. So no later forgery takes an id from a final group.
 func (r *Registry) rank(t Tenure) uint64 {
 	switch g := r.Standing(t.Group); {
 	case g.NeedsTagsIn(t.After):
 		return 0
-	case g.IsFinal():
+	case g.NeedsTagsIn(t.Until), t.IsOpen && g.NeedsTagsIn(t.Until+1):
 		return g.FinalAt
 	}
-	return math.MaxUint64
+	return notFinal
 }
 
-// Holders returns the tenures of the groups that have an origin after a state, the rightful one first. This node need not be a party.
-func (r *Registry) Holders(s *State, origin common.Hash) ([]Tenure, error) {
-	all, err := s.claims(origin)
-	all = slices.DeleteFunc(all, func(t Tenure) bool { return !t.IsOpen })
-	slices.SortStableFunc(all, func(a, b Tenure) int {
-		return cmp.Or(cmp.Compare(r.rank(a), r.rank(b)), cmp.Compare(r.Standing(a.Group).FinalAt, r.Standing(b.Group).FinalAt))
+// isOutranked reports whether there was a better claim than a tenure at some time from its start to a block.
+func (r *Registry) isOutranked(t Tenure, all []Tenure, until uint64) bool {
+	return slices.ContainsFunc(all, func(other Tenure) bool {
+		return other.After <= until && (other.IsOpen || t.After < other.Until) && r.rank(other) < r.rank(t)
 	})
-	return all, err
 }
 
-// isOutranked reports whether a final group has a better claim to a group's chain id in the block after a state.
-func (r *Registry) isOutranked(s *State, g Lineage) (bool, error) {
-	all, err := r.Holders(s, g.Origin)
-	own := slices.IndexFunc(all, func(t Tenure) bool { return t.Group == g.Parties })
-	return own > 0 && slices.ContainsFunc(all[:own], func(t Tenure) bool {
-		return r.rank(t) < r.rank(all[own]) && r.Standing(t.Group).NeedsTagsIn(s.Block+1)
-	}), err
+// Holders returns the groups that have an origin after a state, and have never shared it with a better claim. There are several only
+// if this node has missed a change, or has approved a false one. This node need not be a party.
+func (r *Registry) Holders(s *State, origin common.Hash) (groups []common.Hash, err error) {
+	all, err := s.claims(origin)
+	for _, t := range all {
+		if t.IsOpen && !r.isOutranked(t, all, s.Block) {
+			groups = append(groups, t.Group)
+		}
+	}
+	slices.SortStableFunc(groups, func(a, b common.Hash) int { return cmp.Compare(r.Standing(a).FinalAt, r.Standing(b).FinalAt) })
+	return groups, err
 }
 
 // wasOfFinalGroup reports whether a group has had an origin while it needed tags, up to the block after a state.
 func (r *Registry) wasOfFinalGroup(s *State, origin common.Hash) (bool, error) {
 	all, err := s.claims(origin)
-	return slices.ContainsFunc(all, func(t Tenure) bool {
-		g := r.Standing(t.Group)
-		return t.IsOpen && g.NeedsTagsIn(s.Block+1) || g.NeedsTagsIn(t.Until)
-	}), err
+	return slices.ContainsFunc(all, func(t Tenure) bool { return r.rank(t) != notFinal }), err
 }
 
 // Tenures returns the tenures of a group's present chain id that this node knows, the latest first. It leaves out those of other groups
@@ -88,9 +89,6 @@ func (r *Registry) Tenures(s *State, group common.Hash) ([]Tenure, common.Hash, 
 		return nil, present.Origin, err
 	}
 	all, err := s.claims(present.Origin)
-	return slices.DeleteFunc(slices.Clone(all), func(t Tenure) bool {
-		return t.Group != group && slices.ContainsFunc(all, func(other Tenure) bool {
-			return other.After <= t.After && (other.IsOpen || t.After < other.Until) && r.rank(other) < r.rank(t)
-		})
-	}), present.Origin, err
+	isFalse := func(t Tenure) bool { return t.Group != group && r.isOutranked(t, all, t.After) }
+	return slices.DeleteFunc(slices.Clone(all), isFalse), present.Origin, err
 }

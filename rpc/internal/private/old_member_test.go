@@ -1,0 +1,187 @@
+package private
+
+import (
+	"crypto/sha512"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// Half of the lives with cheats begin under an earlier release, and have a member that never upgrades. All nodes then go on taking
+// payloads without tags. Those have no signature, so a cheat can write one in any member's name, and deliver it at any time.
+
+// oldMember is a party of no contract, and so needs no node.
+const oldMember = "O"
+
+var inventedCode = []byte{0, 0}
+
+// upgradeBesideOldMember has the cheats publish markers whose payloads they keep back, and then makes all groups final.
+func (l *life) upgradeBesideOldMember() {
+	for range 6 {
+		c := oneOf(l.consortium, l.cheats)
+		c.isPlausible = true
+		oneOf(l.consortium, []func(){c.forgeChange, c.forgeChange, c.forgeWrite})()
+		l.commit(l.all()...)
+	}
+	for party := range l.nodes {
+		l.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, l.all()...)
+	}
+	l.untilFinal(l.all()...)
+}
+
+// awaitOldBlocks waits while the nodes run old blocks again. SECURITY.md states that a late payload without a tag costs that time.
+func (l *life) awaitOldBlocks() {
+	if !l.hasOldMember {
+		return
+	}
+	for _, party := range honestParties {
+		x := l.nodes[party]
+		l.until("the node has run the late payloads", func() bool {
+			cursor, _ := x.Store.Cursor()
+			status := x.Status()
+			l.Lock()
+			defer l.Unlock()
+			return int(*cursor) == len(l.managers[party].arrivals) && status.Block == status.Head
+		})
+	}
+	l.untilServed()
+}
+
+// forge publishes a marker without a tag for a payload in some member's name. No node gets the payload yet.
+func (c cheat) forge(sender string, t wire.Transaction) {
+	t.Version, t.From, t.Nonce, t.Gas = wire.Version3, c.account(1), c.nonces[c.account(1)], 1e6
+	text, _ := t.Encode()
+	hash := sha512.Sum512(text)
+	c.forged = append(c.forged, &tm.Payload{Payload: text, Sender: sender})
+	c.public(1, &wire.MarkerAddress, hash[:])
+}
+
+// deliverForged gives a party the payloads that the cheats have forged so far, and the states that they have invented.
+func (c cheat) deliverForged() {
+	party := oneOf(c.consortium, honestParties)
+	c.deliverLateTo(party)
+	c.edit(party, func(m *fakeManager) {
+		for _, payload := range c.forged {
+			if hash := sha512.Sum512(payload.Payload); m.payloads[string(hash[:])] == nil && !c.isExpelled {
+				m.take(hash[:], payload)
+			}
+		}
+	})
+}
+
+// anyOrigin returns the origin of a chain id that a group has now, had at first, or gets if a change moves its present one.
+func (c cheat) anyOrigin() common.Hash {
+	parties := oneOf(c.consortium, c.groups)
+	state, done := c.nodes[parties[0]].LatestState()
+	defer done()
+	g, _ := state.Group(wire.PartiesHash(parties))
+	change := crypto.CreateAddress(c.account(0), c.nonces[c.account(0)]+c.Uint64N(3))
+	return oneOf(c.consortium, []common.Hash{g.Origin, g.Parties, statedb.GroupLeftBehind(&wire.Proposal{Before: parties}, change).Origin})
+}
+
+// forgeChange forges a whole change without tags: the proposal, the approvals of all voters, and the state for the new parties. It
+// mostly offers an invented contract, and claims a chain id for it.
+func (c cheat) forgeChange() {
+	p := c.anyProposal()
+	if c.IntN(3) > 0 {
+		invented := oneOf(c.consortium, []common.Address{common.BytesToAddress(c.random(8)), oneOf(c.consortium, c.contracts)})
+		p = &wire.Proposal{Contracts: []common.Address{invented}, Before: []string{c.party}, Group: c.anyOrigin()}
+		p.Add = wire.Union(c.someOf(honestParties), []string{oneOf(c.consortium, honestParties)})
+		if c.IntN(3) == 0 { // only honest members get the id then
+			p.Leave, p.Add = []wire.Departure{{Party: c.party, Successor: p.Add[0]}}, p.Add[1:]
+		}
+		c.claimants = append(c.claimants, p.After())
+	}
+	if p.IsTagged, p.IsExtension = false, false; len(p.Contracts) == 0 {
+		return
+	}
+	h := statedb.Handover{Proposal: p, Address: c.nextCreation(1), Block: c.node().Block() + 1}
+	c.forge(c.party, wire.Transaction{Data: p.Encode(), Parties: p.Audience()})
+	for _, voter := range wire.Without(p.Voters(), c.party) {
+		c.forge(voter, wire.Transaction{To: &h.Address, Data: statedb.ExtensionVote(true), Parties: p.Audience()})
+	}
+	c.inventState(c.party, h)
+}
+
+// forgeWrite forges a write to any contract, in the name of one of its first parties.
+func (c cheat) forgeWrite() {
+	box := c.IntN(len(c.contracts))
+	parties := oneOf(c.consortium, [][]string{c.groups[box], c.groups[box], c.anyParties()})
+	c.forge(oneOf(c.consortium, parties), wire.Transaction{To: &c.contracts[box], Data: write(0, c.Uint64N(1000)), Parties: parties})
+}
+
+// copySigned puts the signed write that A and B send next behind a marker without a tag, for parties that claim some chain id.
+func (c cheat) copySigned() {
+	signed, _ := c.nextSigned()
+	parties := oneOf(c.consortium, append(slices.Clone(c.claimants), ab))
+	c.forge(oneOf(c.consortium, parties), wire.Transaction{Signed: signed, Parties: parties})
+}
+
+func (l *life) nextSigned() ([]byte, common.Hash) {
+	a := l.nodes["A"]
+	return l.signWith(l.groupAt(a, ab).ChainID, l.nextNonce(a, ab), &l.contracts[dealBox], write(2, 7))
+}
+
+// sendSigned sends a signed write to an undisturbed group, at most one in a round.
+func (l *life) sendSigned() {
+	signed, hash := l.nextSigned()
+	if !slices.ContainsFunc(l.undisturbed, func(marker common.Hash) bool { return l.aliases[marker] == hash }) {
+		marker := l.relay(l.nodes[oneOf(l.consortium, ab)], signed, ab)
+		l.aliases[marker], l.undisturbed = hash, append(l.undisturbed, marker)
+		l.counts["signed"]++
+	}
+}
+
+// checkChainIDs checks that a signed hash leads to the marker that has run it, and to no other before that, and that the chain id of
+// a contract's group leads to that group.
+func (l *life) checkChainIDs() {
+	_, next := l.nextSigned()
+	for _, party := range ab {
+		if marker, hasRun := l.nodes[party].Marker(next); hasRun && l.aliases[marker] != next {
+			l.Errorf("on %s, a signed transaction that was not sent yet has the marker %v", party, marker)
+		}
+	}
+	for _, party := range honestParties {
+		for _, contract := range l.contracts {
+			x := l.nodes[party]
+			block := x.Block()
+			parties, err := x.WritableParties(contract)
+			if err != nil || l.isInvented(party, contract) {
+				continue
+			}
+			g, err := x.GroupWithChainID(l.Context(), l.groupAt(x, parties).ChainID.Uint64(), block)
+			if err == nil && !slices.Equal(g.Parties, parties) && x.Judge(block, ledger.Scope{Parties: parties}) == nil && x.Block() == block {
+				l.Errorf("the chain id of %q leads to %q", parties, g.Parties)
+			}
+		}
+	}
+}
+
+// isInvented reports whether a forged change has given a node its own contract at the address of one that it is no party of.
+func (c *consortium) isInvented(party string, contract common.Address) bool {
+	code, _ := c.nodes[party].Code(contract, c.nodes[party].Block())
+	return c.hasOldMember && slices.Equal(code, inventedCode)
+}
+
+func isOfFinalGroup(x *Node, receipt *wire.Receipt) bool {
+	return x.Ledger.Registry.Standing(receipt.Group).IsFinalAfter(receipt.Block - 1)
+}
+
+// stoppedContracts returns the contracts that a node has stopped, without those that forged payloads can still change.
+func (n *network) stoppedContracts(x *Node, status Status) []ledger.Stopped {
+	return slices.DeleteFunc(slices.Clone(status.Stopped), func(s ledger.Stopped) bool {
+		parties, _ := x.Contract(s.Contract)
+		return n.hasOldMember && !x.Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinal()
+	})
+}
+
+// incidents returns a node's incidents, without the reports that a late payload has changed a group that is not final.
+func (l *life) incidents(x *Node) []statedb.Incident {
+	return slices.DeleteFunc(x.Status().Incidents, func(i statedb.Incident) bool { return l.hasOldMember && i.Kind == ledger.IncidentRewritten })
+}
