@@ -74,6 +74,7 @@ type life struct {
 	isExpelled bool
 	groups     [][]string                  // the first parties of each contract
 	mayLeave   map[string][]common.Address // the contracts from which each operator has agreed to be removed
+	finalFrom  uint64                      // a block in which all groups were final, if they began without tags
 	firstBlock uint64                      // after the contracts' creation
 
 	nextStored  *types.Transaction // signed for /storeraw and not sent yet, or sent on a chain that was lost
@@ -142,7 +143,9 @@ func (l *life) explainFailure() {
 		if l.Failed() {
 			now, done := l.nodes[party].Inspect()
 			done()
-			l.Logf("%s: %+v\nwaiting changes: %+v", party, l.nodes[party].Status(), now.Changing)
+			known, _ := l.nodes[party].PartyChanges()
+			text, _ := json.Marshal(known)
+			l.Logf("%s: %+v\nwaiting changes: %+v\nall changes: %s", party, l.nodes[party].Status(), now.Changing, text)
 		}
 	}
 }
@@ -250,6 +253,8 @@ func (l *life) answerChanges(approves bool) {
 			case change.State != ledger.ChangeOpen || l.isExpelled && !slices.Contains(honestParties, party):
 			case change.IsNotice:
 				x.AnswerNotice(l.Context(), change.Address, false)
+			case !approves && !x.ProposalAt(&change.Address).IsTagged: // it keeps its parties from becoming a final group
+				l.try(party, &change.Address, statedb.ExtensionVote(false), nil)
 			case approves && !change.HasApproved && wire.Overlaps(x.ProposalAt(&change.Address).After(), honestParties):
 				l.noteApproval(party, change.ChangeRequest)
 				l.try(party, &change.Address, statedb.ExtensionVote(true), nil)

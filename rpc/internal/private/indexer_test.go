@@ -24,7 +24,7 @@ type indexer struct {
 	urls      map[string][]string         // of the groups that each node has been in, by its name
 	aliases   map[common.Hash]common.Hash // the signed hashes, by marker
 	oneIn     uint32                      // of the questions is asked, always the same ones
-	finalFrom uint64                      // a block in which all groups were final, if they began without tags
+	seenFrom  map[string]uint64           // the block in which a node was first asked about a chain; see firstPromised
 }
 
 func newIndexer(n *network, seed uint64) *indexer {
@@ -33,7 +33,7 @@ func newIndexer(n *network, seed uint64) *indexer {
 	}
 	return &indexer{
 		consortium: newConsortium(n, seed), ports: map[*Node]func(string) Port{}, urls: map[string][]string{},
-		aliases: map[common.Hash]common.Hash{}, oneIn: 1,
+		aliases: map[common.Hash]common.Hash{}, oneIn: 1, seenFrom: map[string]uint64{},
 	}
 }
 
@@ -61,7 +61,7 @@ func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 			port = OpenPort(i.T, x, i.geth, path)
 		}
 		for _, block := range blocks {
-			for _, question := range i.questions(x, path, chain, block) {
+			for _, question := range i.questions(party, path, chain, block) {
 				method, params, _ := strings.Cut(question, " ")
 				answer := port(method, params)
 				result, reason := answer.Get("result"), answer.Get("error.data.reason").Str
@@ -102,14 +102,17 @@ func chainAt(urls func(string) Port, path string) string {
 	return urls(path)("eth_chainId", "[]").Get("result").Str
 }
 
-func (i *indexer) questions(x *Node, path, chain string, block *types.Block) (all []string) {
+func (i *indexer) questions(party, path, chain string, block *types.Block) (all []string) {
 	add := func(format string, values ...any) {
 		if question := fmt.Sprintf(format, values...); chain != "" && crc32.ChecksumIEEE([]byte(chain+question))%i.oneIn == 0 {
 			all = append(all, question)
 		}
 	}
-	number := block.NumberU64()
-	add(`eth_getLogs [{"fromBlock":"0x%x","toBlock":"0x%x"}]`, i.finalFrom, number)
+	x, number, first := i.nodes[party], block.NumberU64(), i.firstPromised(party, chain)
+	if number < first {
+		return nil
+	}
+	add(`eth_getLogs [{"fromBlock":"0x%x","toBlock":"0x%x"}]`, first, number)
 	add(`eth_getBlockReceipts ["0x%x"]`, number)
 	if !strings.HasPrefix(chain, "/") { // elsewhere a block's bloom admits everything while a group is paused
 		add(`eth_getBlockByNumber ["0x%x",true]`, number)
@@ -119,7 +122,10 @@ func (i *indexer) questions(x *Node, path, chain string, block *types.Block) (al
 		add(`eth_getTransactionCount ["%v","0x%x"]`, i.account(3), number)
 	}
 	for _, contract := range append([]common.Address{i.publicBox}, i.contracts...) {
-		add(`eth_getLogs [{"fromBlock":"0x%x","toBlock":"0x%x","address":"%v"}]`, i.finalFrom, number, contract)
+		if i.hasOldMember && contract != i.publicBox && (!x.IsPrivate(contract) || i.isInvented(party, contract)) {
+			continue // a forged change can put a contract there, which logs by address and calls then show
+		}
+		add(`eth_getLogs [{"fromBlock":"0x%x","toBlock":"0x%x","address":"%v"}]`, first, number, contract)
 		if chain == "/" {
 			add(`eth_getStorageAt ["%v","0x0","0x%x"]`, contract, number)
 		} else if isOfGroup {

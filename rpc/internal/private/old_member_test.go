@@ -173,6 +173,14 @@ func isOfFinalGroup(x *Node, receipt *wire.Receipt) bool {
 	return x.Ledger.Registry.Standing(receipt.Group).IsFinalAfter(receipt.Block - 1)
 }
 
+// firstPromised returns the first block that a node is asked about at the URLs of a chain. Its group was final by then, and had the id.
+func (i *indexer) firstPromised(party, chain string) uint64 {
+	if i.hasOldMember && i.seenFrom[party+chain] == 0 {
+		i.seenFrom[party+chain] = i.nodes[party].Block()
+	}
+	return i.seenFrom[party+chain]
+}
+
 // stoppedContracts returns the contracts that a node has stopped, without those that forged payloads can still change.
 func (n *network) stoppedContracts(x *Node, status Status) []ledger.Stopped {
 	return slices.DeleteFunc(slices.Clone(status.Stopped), func(s ledger.Stopped) bool {

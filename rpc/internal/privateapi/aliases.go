@@ -35,7 +35,7 @@ func (api *API) failureOf(ctx context.Context, alias common.Hash) string {
 		return ""
 	}
 	receipt, _, _ := api.privateResult(ctx, public)
-	if _, hasRun := api.Marker(alias); hasRun || receipt == nil {
+	if _, hasRun := api.Marker(alias); hasRun || receipt == nil || len(receipt.Signed) > 0 { // it has used the nonce
 		return ""
 	}
 	return api.WithNames(receipt.Reason) + "; its nonce is not used"

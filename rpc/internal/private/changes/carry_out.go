@@ -139,7 +139,7 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	defer done()
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
 		isGone := k.Changes.isSuperseded(parties, p) || isAbandoned(identity, g, parties, k.Size(g.Parties))
-		if g.Origin == p.Group && !p.Concerns(parties) && !isGone {
+		if k.Registry.IsSameChain(g.Origin, p.Group) && !p.Concerns(parties) && !isGone {
 			return localError{fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(parties))}
 		}
 		return nil
@@ -152,7 +152,7 @@ func (k *Keeper) checkNoneComing(change statedb.DecidedChange, p *wire.Proposal)
 	now, release := k.Inspect()
 	defer release()
 	bringsChainID := func(other ledger.FirstWait) bool {
-		return other.At < change.Step() && p.MovesGroup() && other.Origin == p.Group && !wire.Overlaps(change.Own, other.Before)
+		return other.At < change.Step() && p.MovesGroup() && k.Registry.IsSameChain(other.Origin, p.Group) && !wire.Overlaps(change.Own, other.Before)
 	}
 	if now.State.Block < change.At.Block() || now.Changing.HaveBefore(change.Step(), p) || slices.ContainsFunc(now.Changing, bringsChainID) {
 		return fmt.Errorf("%w, as an earlier change may bring one of the contracts, or their chain id", statedb.ErrBehind)
@@ -160,17 +160,20 @@ func (k *Keeper) checkNoneComing(change statedb.DecidedChange, p *wire.Proposal)
 	return nil
 }
 
-// checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces. A
-// handover does not repeat this check, as any member could then block it by opening a group.
+// checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces, or
+// leave that group's chain id behind. A handover does not repeat this check, as any member could then block it by opening a group.
 func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, address common.Address) error {
 	identity, network := k.manager.LastIdentity(), k.chain.ChainConfig().ChainID
 	if !p.MovesGroup() {
 		return nil
 	}
-	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), statedb.GroupLeftBehind(p, address).FirstNonce(network)}
+	left := statedb.GroupLeftBehind(p, address)
+	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), left.FirstNonce(network)}
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		if g.Origin != p.Group && !p.Concerns(parties) && slices.Contains(taken, g.FirstNonce(network)) && !k.Changes.isSuperseded(parties, p) {
-			return fmt.Errorf("the change would share its nonces with %s: propose it again with --new-chain-id", tm.JoinWithAnd(parties))
+		collides := slices.Contains(taken, g.FirstNonce(network)) || k.Registry.IsSameChain(g.Origin, left.Origin)
+		if collides && g.Origin != p.Group && !p.Concerns(parties) && !k.Changes.isSuperseded(parties, p) {
+			return fmt.Errorf("the change would share its nonces or a chain id with %s: propose it again with --new-chain-id",
+				tm.JoinWithAnd(parties))
 		}
 		return nil
 	})

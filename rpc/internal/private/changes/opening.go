@@ -173,13 +173,14 @@ func (k *Keeper) checkNoUntaggedChange(parties []string) error {
 	now, done := k.Inspect()
 	defer done()
 	for address, p := range now.Extensions {
-		if p.IsTagged || !p.Concerns(parties) && !slices.Equal(p.Parties(), parties) {
+		if !p.Concerns(parties) && !slices.Equal(p.Parties(), parties) {
 			continue
 		}
-		if change, err := now.ChangeState(address, k.manager.LastIdentity()); err != nil {
+		if isUnderWay, err := now.IsUnderWayUntagged(address, k.manager.LastIdentity()); err != nil {
 			return err
-		} else if change == ledger.ChangeOpen || change == ledger.ChangeApproved {
-			return fmt.Errorf("the change of parties %v has to end first: approve or decline it", address)
+		} else if isUnderWay {
+			return fmt.Errorf("the change of parties %v has to end first: approve or decline it, or deny a member that keeps its "+
+				"contracts back", address)
 		}
 	}
 	return nil

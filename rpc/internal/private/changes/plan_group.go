@@ -121,7 +121,7 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 	state, done := c.LatestState()
 	defer done()
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		if g.Origin == p.Group && g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
+		if c.Registry.IsSameChain(g.Origin, p.Group) && g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
 			return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(parties))
 		}
 		return nil
@@ -137,7 +137,7 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 	own, err := now.State.Group(wire.PartiesHash(parties))
 	chainID := own.ChainID(c.chain.ChainConfig().ChainID)
 	for address, p := range now.Extensions {
-		if err != nil || p.Group != own.Origin || p.Concerns(parties) || !wire.Overlaps(identity.Keys, p.After()) {
+		if err != nil || !c.Registry.IsSameChain(p.Group, own.Origin) || p.Concerns(parties) || !wire.Overlaps(identity.Keys, p.After()) {
 			continue
 		}
 		change, stateErr := now.ChangeState(address, identity)
@@ -146,7 +146,7 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 		}
 	}
 	return cmp.Or(err, now.State.EachGroup(identity.Keys, func(g statedb.Lineage, others []string) error {
-		if g.Origin == own.Origin && g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
+		if c.Registry.IsSameChain(g.Origin, own.Origin) && g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
 			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
 				"remove it from that group's contracts with --new-chain-id", chainID)
 		}

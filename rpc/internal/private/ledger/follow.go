@@ -93,6 +93,7 @@ func (x *Executor) Connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	x.Registry.SetNetwork(config.ChainID)
 	x.Chain.Config.Store(config)
 	genesis, err := evm.HeaderAt(ctx, x.geth, 0)
 	if err != nil {

@@ -138,8 +138,10 @@ func (r *Reader) anyGroupWith(ctx context.Context, chainID, block uint64) (*stat
 		holders, err := r.Registry.Holders(state, origin)
 		for _, group := range holders {
 			var parties []string
-			if _, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, group[:]), &parties); err != nil || wire.Overlaps(parties, identity.Keys) {
-				return statedb.Lineage{Parties: group, Origin: origin}.Describe(config.ChainID, parties), err
+			if _, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, group[:]), &parties); err != nil {
+				return nil, err
+			} else if wire.Overlaps(parties, identity.Keys) {
+				return r.chain.GroupIn(state, parties)
 			}
 		}
 		return nil, cmp.Or(err, errNoGroup(chainID))

@@ -45,6 +45,18 @@ func (i inspection) IsHeld(contract common.Address) bool {
 // JudgeServed refuses if the guard has stopped a group.
 func (i inspection) JudgeServed(group common.Hash) error { return i.of.judgeServed(group) }
 
+// IsUnderWayUntagged reports whether a change without tags may still take effect. Any member can forge an approved one and keep its
+// state back, so that counts only until a party that has to send the state has left the network.
+func (i inspection) IsUnderWayUntagged(address common.Address, identity *tm.Identity) (bool, error) {
+	h := statedb.Handover{Proposal: i.of.Extensions[address]}
+	if h.IsTagged {
+		return false, nil
+	}
+	change, err := i.ChangeState(address, identity)
+	hasLeft := func(witness string) bool { return !identity.IsMember(identity.PresentKey(witness)) }
+	return change == ChangeOpen || change == ChangeApproved && !slices.ContainsFunc(h.Witnesses(), hasLeft), err
+}
+
 // States of a party change.
 const (
 	ChangeOpen     = "open"

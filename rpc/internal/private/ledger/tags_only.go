@@ -133,11 +133,8 @@ func (x *Executor) needsUntagged(isUnused bool) bool {
 	x.Agreement.rLockAll()
 	defer x.Agreement.rUnlockAll()
 	now := x.inspectLocked()
-	for address, p := range x.Extensions {
-		if p.IsTagged {
-			continue
-		}
-		if change, err := now.ChangeState(address, x.Manager.LastIdentity()); err != nil || change == ChangeOpen || change == ChangeApproved {
+	for address := range x.Extensions {
+		if isUnderWay, err := now.IsUnderWayUntagged(address, x.Manager.LastIdentity()); isUnderWay || err != nil {
 			return true
 		}
 	}

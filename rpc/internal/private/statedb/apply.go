@@ -61,10 +61,7 @@ func (s *State) conflictsWithEarlier(p *wire.Proposal, address common.Address) (
 		return false, nil
 	}
 	// The author of a notice chooses its address, and so could bring back a chain id that has gone to other parties.
-	left := GroupLeftBehind(p, address)
-	present, groupErr := s.Group(left.Parties)
-	all, err := s.claims(left.Origin)
-	return present == left || slices.ContainsFunc(all, func(t Tenure) bool { return t.Group == left.Parties }), errors.Join(groupErr, err)
+	return s.hasBeen(GroupLeftBehind(p, address))
 }
 
 // CanApply checks a proposal against the contracts. Only their present parties can do that.

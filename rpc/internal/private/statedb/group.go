@@ -119,6 +119,18 @@ func GroupLeftBehind(p *wire.Proposal, address common.Address) Lineage {
 	return Lineage{before, crypto.Keccak256Hash([]byte("quorumkit group after a move"), before[:], address[:])}
 }
 
+// hasBeen reports whether some parties have an origin, or have ever got it by a move.
+func (s *State) hasBeen(g Lineage) (bool, error) {
+	present, err := s.Group(g.Parties)
+	isFound := present == g
+	err = errors.Join(err, Each(s.From, Key(OriginKey, g.Parties[:]), nil, func(versioned, origin []byte) (bool, error) {
+		_, block := versionOf(versioned)
+		isFound = isFound || block <= s.Block && common.BytesToHash(origin) == g.Origin
+		return !isFound, nil
+	}))
+	return isFound, err
+}
+
 // ReplaceGroup gives some parties exactly this origin and these nonces.
 func (s *State) ReplaceGroup(parties, origin common.Hash, nonces []AccountNonce) error {
 	g := Lineage{parties, origin}

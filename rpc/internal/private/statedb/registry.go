@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"maps"
 	"math"
+	"math/big"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
@@ -26,6 +28,9 @@ type Registry struct {
 	retired map[string]uint64              // the block in which this node has retired each of its former keys
 	notices []*wire.Decided                // see notice.go
 	answers map[common.Hash]*wire.Decided  // this node's latest answer to a notice, by Proposal.ID
+
+	network  atomic.Pointer[big.Int]
+	chainIDs sync.Map // by origin; see tenure.go
 }
 
 // openedGroup is a group that has, or had, a secret.

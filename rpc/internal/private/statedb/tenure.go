@@ -3,9 +3,12 @@ package statedb
 import (
 	"cmp"
 	"math"
+	"math/big"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // Among honest members, one group has a chain id at a time. But any member can forge a change without tags that claims one. This
@@ -18,8 +21,25 @@ type Tenure struct {
 	IsOpen       bool   // the group still has the id, and Until is the state's block
 }
 
-// claims returns all tenures of an origin up to a state, the latest first.
-func (s *State) claims(origin common.Hash) ([]Tenure, error) {
+// SetNetwork gives the registry the network's chain id, from which those of the groups follow. It is called before any block runs.
+func (r *Registry) SetNetwork(chainID *big.Int) { r.network.Store(chainID) }
+
+func (r *Registry) chainIDOf(origin common.Hash) uint64 {
+	id, isKnown := r.chainIDs.Load(origin)
+	if !isKnown {
+		id = Lineage{Origin: origin}.ChainID(r.network.Load()).Uint64()
+		r.chainIDs.Store(origin, id)
+	}
+	return id.(uint64)
+}
+
+// IsSameChain reports whether two origins give one chain id. An id has only 50 bits, so a member can search for such a pair.
+func (r *Registry) IsSameChain(a, b common.Hash) bool {
+	return a == b || r.chainIDOf(a) == r.chainIDOf(b)
+}
+
+// claims returns all tenures of an origin's chain id up to a state, the latest first.
+func (r *Registry) claims(s *State, origin common.Hash) ([]Tenure, error) {
 	var all []Tenure
 	until := map[common.Hash]uint64{}
 	tenure := func(holder common.Hash, after uint64) Tenure {
@@ -28,16 +48,35 @@ func (s *State) claims(origin common.Hash) ([]Tenure, error) {
 	err := Each(s.From, Key(OriginKey), nil, func(versioned, value []byte) (bool, error) { // each group's latest first
 		key, block := versionOf(versioned)
 		if holder := common.Hash(key[1:]); block <= s.Block {
-			if common.BytesToHash(value) == origin {
+			if r.IsSameChain(common.BytesToHash(value), origin) {
 				all = append(all, tenure(holder, block))
 			}
 			until[holder] = block
 		}
 		return true, nil
 	})
-	all = append(all, tenure(origin, 0)) // an origin is the hash of its first parties, if of any
+	for _, first := range append(wire.Without(r.Opened(), origin), origin) { // an origin is the hash of its first parties, if of any
+		if r.IsSameChain(first, origin) {
+			all = append(all, r.takeBack(tenure(first, 0), all))
+		}
+	}
 	slices.SortStableFunc(all, func(a, b Tenure) int { return cmp.Compare(b.After, a.After) })
 	return all, err
+}
+
+// takeBack lets the tenure of a new group begin with its opening, if it ends others there. A node signs that opening only after the
+// group that had claimed the id has been abandoned.
+func (r *Registry) takeBack(own Tenure, others []Tenure) Tenure {
+	g := r.Standing(own.Group)
+	if !g.NeedsTagsIn(1) || own.Until < g.OpenedAt {
+		return own
+	}
+	for i, t := range others {
+		if r.rank(t) == 0 && t.After < g.OpenedAt && (t.IsOpen || g.OpenedAt < t.Until) {
+			others[i].Until, others[i].IsOpen, own.After = g.OpenedAt, false, g.OpenedAt
+		}
+	}
+	return own
 }
 
 // notFinal is the rank of a tenure in which the group has never needed tags.
@@ -62,10 +101,10 @@ func (r *Registry) isOutranked(t Tenure, all []Tenure, until uint64) bool {
 	})
 }
 
-// Holders returns the groups that have an origin after a state, and have never shared it with a better claim. There are several only
-// if this node has missed a change, or has approved a false one. This node need not be a party.
+// Holders returns the groups that have an origin's chain id after a state, and have never shared it with a better claim. There are
+// several only if this node has missed a change, or has approved a false one. This node need not be a party.
 func (r *Registry) Holders(s *State, origin common.Hash) (groups []common.Hash, err error) {
-	all, err := s.claims(origin)
+	all, err := r.claims(s, origin)
 	for _, t := range all {
 		if t.IsOpen && !r.isOutranked(t, all, s.Block) {
 			groups = append(groups, t.Group)
@@ -75,9 +114,9 @@ func (r *Registry) Holders(s *State, origin common.Hash) (groups []common.Hash, 
 	return groups, err
 }
 
-// wasOfFinalGroup reports whether a group has had an origin while it needed tags, up to the block after a state.
+// wasOfFinalGroup reports whether a group has had an origin's chain id while it needed tags, up to the block after a state.
 func (r *Registry) wasOfFinalGroup(s *State, origin common.Hash) (bool, error) {
-	all, err := s.claims(origin)
+	all, err := r.claims(s, origin)
 	return slices.ContainsFunc(all, func(t Tenure) bool { return r.rank(t) != notFinal }), err
 }
 
@@ -88,7 +127,7 @@ func (r *Registry) Tenures(s *State, group common.Hash) ([]Tenure, common.Hash, 
 	if err != nil {
 		return nil, present.Origin, err
 	}
-	all, err := s.claims(present.Origin)
+	all, err := r.claims(s, present.Origin)
 	isFalse := func(t Tenure) bool { return t.Group != group && r.isOutranked(t, all, t.After) }
 	return slices.DeleteFunc(slices.Clone(all), isFalse), present.Origin, err
 }

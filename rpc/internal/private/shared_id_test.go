@@ -1,0 +1,101 @@
+package private
+
+import (
+	"math/big"
+	"slices"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// D has claimed the chain id of A and C. A does what its node asks for: it denies D, and removes it with --new-chain-id.
+func TestGroupHasReceiptsAfterTheClaimantWasRemoved(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	change := c.approvedOffer(&wire.Proposal{Contracts: []common.Address{{7}}, Add: []string{"A"}, Group: wire.PartiesHash(ac)})
+	if err := c.handOverInvented(change); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	c.edit("D", hasLeft, a)
+	var shared []common.Address
+	now, done := a.Inspect()
+	for address, parties := range now.Contracts {
+		if slices.Equal(parties, ad) && now.Extensions[address] == nil {
+			shared = append(shared, address)
+		}
+	}
+	done()
+	removal, _ := c.propose(a, wire.ChangeRequest{Contracts: shared, Remove: []string{"D"}, KeepChainID: new(bool)})
+	c.commit(a)
+	c.untilChange(a, removal, ledger.ChangeDone)
+	_, contract := c.private(c.nodes["C"], 0, nil, box, "A")
+	c.commit(a, c.nodes["C"])
+
+	group := c.groupAt(a, ac)
+	signed, hash := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
+	c.relay(a, signed, ac)
+	c.commit(a, c.nodes["C"])
+	c.wantValue(contract, 0, 5, a, c.nodes["C"])
+	if atA, atC := c.receiptText("A", "/", hash), c.receiptText("C", "/", hash); atA != atC {
+		t.Errorf("the write has run on both; its receipt is %q on A, and %q on C", atA, atC)
+	}
+	if nonce := c.nonceText("A", group.Path(), signed, a.Block()); nonce != c.nonceText("C", group.Path(), signed, a.Block()) {
+		t.Error("on A, the group's URL has the nonce ", nonce)
+	}
+}
+
+// A chain id has 50 bits of a hash of the origin, and a proposal can name any origin. This key of B and this origin give one id. A
+// party can find such a pair in a minute, with its own key or the address of a proposal.
+const twinKey = "B153253662"
+
+var twinOrigin = common.BigToHash(big.NewInt(12676815))
+
+// finalWithTwin returns a box of a final group, and a function with which D gets its chain id for A and D, under another origin.
+func finalWithTwin(t *testing.T, isTagged bool) (c *consortium, parties []string, contract common.Address, claim func()) {
+	n, parties := newNetwork(t, "A", twinKey, "C", "D"), []string{"A", twinKey}
+	if isTagged {
+		n.upgrade()
+	}
+	c = newConsortium(n, 0)
+	_, contract = c.private(c.nodes["A"], 0, nil, box, twinKey)
+	c.commit(c.all()...)
+	c.upgradeUntilFinal(parties...)
+	return c, parties, contract, func() {
+		p := &wire.Proposal{Contracts: []common.Address{{9}}, Before: []string{"D"}, Add: []string{"A"}, Group: twinOrigin}
+		if !isTagged {
+			c.forgeOffer(p, wire.Version3)()
+		} else if change, err := c.offer(p); err == nil {
+			c.untilWaitingForState(c.nodes["A"], 1)
+			c.handOverInvented(change)
+		}
+		c.commit(c.nodes["A"])
+	}
+}
+
+// D publishes its markers long after the group has become final with its id.
+func TestOtherOriginTakesNoURLOfAFinalGroup(t *testing.T) {
+	t.Parallel()
+	for name, isTagged := range map[string]bool{"forged": false, "approved": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c, parties, contract, claim := finalWithTwin(t, isTagged)
+			group := c.groupAt(c.nodes["A"], parties)
+			signed, _ := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
+			c.relay(c.nodes["A"], signed, parties)
+			block := c.commit(c.all()...)
+			c.commit(c.all()...)
+			served := c.nonceText("A", group.Path(), signed, block)
+			claim()
+			c.stops["A"]()
+			c.startWith("A", c.stores["A"])
+			last := c.commit(c.nodes["A"])
+			g, err := c.nodes["A"].GroupWithChainID(t.Context(), group.ChainID.Uint64(), last)
+			if now := c.nonceText("A", group.Path(), signed, block); now != served || err != nil || !slices.Equal(g.Parties, parties) {
+				t.Errorf("the URL of %v is now for %+v, %v; the nonce at block %d was %s and is %s", parties, g, err, block, served, now)
+			}
+		})
+	}
+}
