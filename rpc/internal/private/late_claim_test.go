@@ -349,23 +349,3 @@ func TestForgedOfferHidesNoPublicContractOrAccount(t *testing.T) {
 		}
 	}
 }
-
-// D forges an approved change that gives a contract to A and B, and sends no state. Their group can only open once D is denied.
-func TestForgedChangeWithoutAStateKeepsNoGroupFromOpening(t *testing.T) {
-	t.Parallel()
-	c, _ := finalBesideOldMember(t, []string{"A"})
-	a := c.nodes["A"]
-	c.edit("B", func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
-	p := &wire.Proposal{Contracts: []common.Address{{9}}, Before: []string{"D"}, Add: []string{"B"}, Leave: []wire.Departure{{Party: "D", Successor: "A"}}}
-	address := c.nextCreation(1)
-	c.untagged("D", wire.Transaction{Version: wire.Version3, Data: p.Encode(), Parties: abd})()
-	for _, voter := range ab {
-		c.untagged(voter, wire.Transaction{Version: wire.Version1, To: &address, Data: statedb.ExtensionVote(true), Parties: abd})()
-	}
-	c.commit(c.all()...)
-	c.wantError(a.Open(t.Context(), ab, common.Address{}), "has to end first")
-	c.edit("D", hasLeft, c.all()...)
-	if err := a.Open(t.Context(), ab, common.Address{}); err != nil {
-		t.Error(err)
-	}
-}

@@ -226,7 +226,8 @@ func (s *Sender) completeChange(ctx context.Context, d *draft, p *wire.Proposal,
 		if d.GroupChain = false; d.Signed != nil {
 			return errors.New("this extension takes no votes that are signed for the private URL")
 		}
-	} else {
+	}
+	if !p.IsExtension || d.To != nil {
 		d.recipients = wire.Without(d.recipients, d.identity.Departed(d.recipients)...)
 	}
 	if p.IsTagged { // the voters need only tags, as a change is the way out for a group that can agree on no checkpoint

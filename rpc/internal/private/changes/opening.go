@@ -13,6 +13,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // KeyFor returns the key for the tags of a transaction, and opens its group if that is new. The key is nil if the transaction
@@ -170,17 +171,23 @@ func (k *Keeper) checkNoUntaggedChange(parties []string) error {
 	if k.needsTags(parties) {
 		return nil
 	}
+	identity := k.manager.LastIdentity()
 	now, done := k.Inspect()
 	defer done()
 	for address, p := range now.Extensions {
 		if !p.Concerns(parties) && !slices.Equal(p.Parties(), parties) {
 			continue
 		}
-		if isUnderWay, err := now.IsUnderWayUntagged(address, k.manager.LastIdentity()); err != nil {
-			return err
-		} else if isUnderWay {
-			return fmt.Errorf("the change of parties %v has to end first: approve or decline it, or deny a member that keeps its "+
-				"contracts back", address)
+		isUnderWay, err := now.IsUnderWayUntagged(address, identity)
+		change, stateErr := now.ChangeState(address, identity)
+		switch witnesses := (&statedb.Handover{Proposal: p}).Witnesses(); {
+		case err != nil || stateErr != nil:
+			return cmp.Or(err, stateErr)
+		case isUnderWay && change == ledger.ChangeOpen:
+			return fmt.Errorf("the change of parties %v has to end first: approve or decline it", address)
+		case isUnderWay && !wire.Overlaps(witnesses, parties): // a party that has the contracts signs no checkpoint without them
+			return fmt.Errorf("the change of parties %v has to end first: if its contracts never come from %s, give them up by denying "+
+				"such a member until the group is final", address, tm.JoinWithAnd(witnesses))
 		}
 	}
 	return nil

@@ -137,7 +137,7 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 	own, err := now.State.Group(wire.PartiesHash(parties))
 	chainID := own.ChainID(c.chain.ChainConfig().ChainID)
 	for address, p := range now.Extensions {
-		if err != nil || !c.Registry.IsSameChain(p.Group, own.Origin) || p.Concerns(parties) || !wire.Overlaps(identity.Keys, p.After()) {
+		if err != nil || !p.IsTagged || !c.Registry.IsSameChain(p.Group, own.Origin) || p.Concerns(parties) || !wire.Overlaps(identity.Keys, p.After()) {
 			continue
 		}
 		change, stateErr := now.ChangeState(address, identity)

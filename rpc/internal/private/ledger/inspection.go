@@ -45,16 +45,17 @@ func (i inspection) IsHeld(contract common.Address) bool {
 // JudgeServed refuses if the guard has stopped a group.
 func (i inspection) JudgeServed(group common.Hash) error { return i.of.judgeServed(group) }
 
-// IsUnderWayUntagged reports whether a change without tags may still take effect. Any member can forge an approved one and keep its
-// state back, so that counts only until a party that has to send the state has left the network.
+// IsUnderWayUntagged reports whether a change without tags may still take effect. Any member can forge an approved one whose state
+// never comes, so that counts only until one of its voters has left the network, or its new parties are final.
 func (i inspection) IsUnderWayUntagged(address common.Address, identity *tm.Identity) (bool, error) {
-	h := statedb.Handover{Proposal: i.of.Extensions[address]}
-	if h.IsTagged {
+	p := i.of.Extensions[address]
+	if p.IsTagged {
 		return false, nil
 	}
 	change, err := i.ChangeState(address, identity)
-	hasLeft := func(witness string) bool { return !identity.IsMember(identity.PresentKey(witness)) }
-	return change == ChangeOpen || change == ChangeApproved && !slices.ContainsFunc(h.Witnesses(), hasLeft), err
+	hasLeft := func(voter string) bool { return !identity.IsMember(identity.PresentKey(voter)) }
+	isOver := slices.ContainsFunc(p.Voters(), hasLeft) || i.of.Registry.Standing(wire.PartiesHash(p.After())).IsFinal()
+	return change == ChangeOpen || change == ChangeApproved && !isOver, err
 }
 
 // States of a party change.
