@@ -46,10 +46,16 @@ func (c *consortium) untagged(sender string, t wire.Transaction) (deliver func()
 }
 
 // inventState has a cheat send some parties an invented state for a change without tags.
-func (c *consortium) inventState(cheat string, h statedb.Handover, recipients ...string) {
-	part, invented := statedb.StatePart{Contract: h.Contracts[0], Nonce: 1, Code: inventedCode}, statedb.NewState(nil, 0)
+func (c *consortium) inventState(cheat string, h statedb.Handover, nonces []statedb.AccountNonce, recipients ...string) {
+	part, invented := statedb.StatePart{Contract: h.Contracts[0], Nonce: 1, Code: inventedCode, Nonces: nonces}, statedb.NewState(nil, 0)
 	invented.AddPart(&part, wire.PartiesHash(h.After()))
 	stated := statedb.Statement{Block: h.Block, Digest: (&statedb.Takeover{Handover: h}).DigestOf(invented), Parts: 1}
+	if len(nonces) > 0 { // the digest of an extension is that of its contract alone
+		contract := statedb.Takeover{Handover: statedb.Handover{Proposal: &wire.Proposal{Contracts: h.Contracts, IsExtension: true}}}
+		text, _ := rlp.EncodeToBytes(nonces)
+		text, _ = rlp.EncodeToBytes([]common.Hash{contract.DigestOf(invented), crypto.Keccak256Hash(text)})
+		stated.Digest = crypto.Keccak256Hash(text)
+	}
 	for number, content := range []any{stated, []*statedb.StatePart{&part}} {
 		text, _ := rlp.EncodeToBytes(content)
 		if err := c.nodes[cheat].Manager.SendLabelled(c.Context(), text, cheat, recipients, h.Label(uint64(number))); err != nil {
@@ -60,7 +66,7 @@ func (c *consortium) inventState(cheat string, h statedb.Handover, recipients ..
 
 // handOverUntagged has D give A an invented state for a change without tags.
 func (c *consortium) handOverUntagged(h statedb.Handover) {
-	c.inventState("D", h, "A")
+	c.inventState("D", h, nil, "A")
 	c.deliver("D", "A")
 }
 

@@ -106,7 +106,11 @@ func (c cheat) forgeChange() {
 	for _, voter := range wire.Without(p.Voters(), c.party) {
 		c.forge(voter, wire.Transaction{To: &h.Address, Data: statedb.ExtensionVote(true), Parties: p.Audience()})
 	}
-	c.inventState(c.party, h)
+	var nonces []statedb.AccountNonce
+	if p.MovesGroup() && len(p.Contracts) == 1 {
+		nonces = []statedb.AccountNonce{{Account: c.account(3), Next: 1 << 60}}
+	}
+	c.inventState(c.party, h, nonces)
 }
 
 // forgeWrite forges a write to any contract, in the name of one of its first parties.

@@ -61,7 +61,7 @@ func (s *State) conflictsWithEarlier(p *wire.Proposal, address common.Address) (
 		return false, nil
 	}
 	// The author of a notice chooses its address, and so could bring back a chain id that has gone to other parties.
-	return s.hasBeen(GroupLeftBehind(p, address))
+	return s.hasBeen(GroupLeftBehind(p, address), p)
 }
 
 // CanApply checks a proposal against the contracts. Only their present parties can do that.

@@ -24,7 +24,6 @@ type Results struct {
 	UnopenedBy []common.Address // senders of the markers that this node cannot place
 	Executed   []Executed
 	Waiting    []Waiting
-	groups     *Registry
 	List       *MarkerList // of a checkpoint, which must be stored before the block can run
 
 	IsRelevant   bool // the block has to run again after it is undone, even if it has no receipt
@@ -38,7 +37,8 @@ type Executed struct {
 }
 
 func NewResults(state *State, groups *Registry) *Results {
-	return &Results{State: state, groups: groups, Gas: map[common.Hash]uint64{}}
+	state.registry = groups
+	return &Results{State: state, Gas: map[common.Hash]uint64{}}
 }
 
 // Commit writes a block's results and the head together. It returns the block's record, and the contracts that have changed.

@@ -119,16 +119,32 @@ func GroupLeftBehind(p *wire.Proposal, address common.Address) Lineage {
 	return Lineage{before, crypto.Keccak256Hash([]byte("quorumkit group after a move"), before[:], address[:])}
 }
 
-// hasBeen reports whether some parties have an origin, or have ever got it by a move.
-func (s *State) hasBeen(g Lineage) (bool, error) {
-	present, err := s.Group(g.Parties)
-	isFound := present == g
-	err = errors.Join(err, Each(s.From, Key(OriginKey, g.Parties[:]), nil, func(versioned, origin []byte) (bool, error) {
+// hasBeen reports whether some parties have had an origin, as far as that counts for a change. A change with tags ignores the time
+// before the group's checkpoint, as a forged payload without a tag can rewrite that at any time.
+func (s *State) hasBeen(g Lineage, p *wire.Proposal) (bool, error) {
+	var since uint64
+	if standing := s.registry.Standing(g.Parties); p.IsTagged && standing.NeedsTagsIn(s.Block+1) {
+		since = standing.Cutoff
+	}
+	first, firstErr := NewState(s.From, since).Group(g.Parties)
+	present, presentErr := s.Group(g.Parties)
+	isFound := first == g || present == g
+	err := Each(s.From, Key(OriginKey, g.Parties[:]), nil, func(versioned, origin []byte) (bool, error) {
 		_, block := versionOf(versioned)
-		isFound = isFound || block <= s.Block && common.BytesToHash(origin) == g.Origin
+		isFound = isFound || since < block && block <= s.Block && common.BytesToHash(origin) == g.Origin
 		return !isFound, nil
-	}))
-	return isFound, err
+	})
+	return isFound, errors.Join(firstErr, presentErr, err)
+}
+
+// giveOrigin gives some parties an origin by a change. It drops the nonces that they have under it from before their checkpoint, which
+// has not replaced those. If they are genuine, they have moved with the origin, and now come back with it.
+func (s *State) giveOrigin(g Lineage, p *wire.Proposal) error {
+	if isKnown, err := s.hasBeen(g, p); isKnown || err != nil || !p.IsTagged {
+		s.setGroup(g)
+		return err
+	}
+	return s.ReplaceGroup(g.Parties, g.Origin, nil)
 }
 
 // ReplaceGroup gives some parties exactly this origin and these nonces.
@@ -152,13 +168,17 @@ func (s *State) ReplaceGroup(parties, origin common.Hash, nonces []AccountNonce)
 // the node does not see what else happens to the others. Nonces never go back.
 func (s *State) moveGroup(p *wire.Proposal, address common.Address, own []string, nonces []AccountNonce) error {
 	if wire.Overlaps(own, p.Before) {
-		s.setGroup(GroupLeftBehind(p, address))
+		if err := s.giveOrigin(GroupLeftBehind(p, address), p); err != nil {
+			return err
+		}
 	}
 	if !wire.Overlaps(own, p.After()) {
 		return nil
 	}
 	after := GroupAfter(p)
-	s.setGroup(after)
+	if err := s.giveOrigin(after, p); err != nil {
+		return err
+	}
 	for _, each := range nonces {
 		present, err := s.Read(after.NonceKey(each.Account))
 		if err != nil {

@@ -37,7 +37,7 @@ func (r *Results) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) 
 		s.Changes[string(g.NonceKey(sender))] = wire.Number(next + 1)
 	}
 	t.From, t.Nonce = sender, nonce
-	if holders, err := r.groups.Holders(s, g.Origin); len(holders) > 0 && !slices.Contains(holders, g.Parties) || err != nil {
+	if holders, err := r.State.registry.Holders(s, g.Origin); len(holders) > 0 && !slices.Contains(holders, g.Parties) || err != nil {
 		return nil, err // the hash belongs to the chain of another group
 	}
 	// A hash keeps its first receipt, even if a cheat has got another group the same chain id, and repeats the transaction there. But

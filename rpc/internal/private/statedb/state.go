@@ -19,6 +19,8 @@ type State struct {
 	Changes map[string][]byte // by keys without version
 	Codes   map[common.Hash][]byte
 	groups  map[common.Hash][]string // parties of the changed contracts, by their hash
+
+	registry *Registry // only while a block runs; see NewResults
 }
 
 func NewState(from pebble.Reader, block uint64) *State {

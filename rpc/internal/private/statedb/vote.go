@@ -95,9 +95,9 @@ func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (
 	if refusal, err := r.checkVersion(t, p); refusal != nil || err != nil {
 		return refusal, err
 	}
-	protects := r.groups.IsProtected
+	protects := r.State.registry.IsProtected
 	if p.IsTagged {
-		protects = r.groups.WasFinal
+		protects = r.State.registry.WasFinal
 	}
 	isProtected, protectedErr := protects(r.State, address)
 	isInvented, inventedErr := r.State.IsInvented(address, &t.Transaction)
@@ -138,7 +138,7 @@ func (r *Results) checkVersion(t *Placed, p *wire.Proposal) (refusal, err error)
 	} else if p.IsTagged {
 		return nil, nil
 	}
-	return r.groups.CheckUntagged(r.State, p)
+	return r.State.registry.CheckUntagged(r.State, p)
 }
 
 // Effect returns the effect of an approved proposal on this node's contracts, or zero. Since version 4 it is not in the proposal's
