@@ -86,7 +86,7 @@ type life struct {
 	names     [][]byte
 	hashes    []common.Hash
 	forged    []*tm.Payload
-	claimants [][]string // parties to which a forged change gives a chain id
+	claimants [][]string // parties to which a forged change gives a contract, and mostly a chain id
 }
 
 func newLife(t *testing.T, seed uint64) *life {
@@ -575,7 +575,9 @@ func (l *life) checkWayOut() {
 // checkWrite removes the cheats from a contract, and writes to it.
 func (l *life) checkWrite(party string, contract common.Address, parties []string) {
 	remaining := wire.Without(parties, l.cheating()...)
-	if len(remaining) < len(parties) {
+	if l.hasForgedPast(party, remaining) {
+		return
+	} else if len(remaining) < len(parties) {
 		l.change(l.nodes, party, wire.ChangeRequest{Contracts: []common.Address{contract}, Remove: wire.Without(parties, remaining...)})
 	}
 	tx := l.set(l.nodes[party], 0, contract, 2, 42, remaining...)

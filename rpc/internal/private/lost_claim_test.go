@@ -2,6 +2,7 @@ package private
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -123,5 +124,27 @@ func TestOutrankedClaimGetsNoURLWhenTheNodeLeaves(t *testing.T) {
 	}
 	if now := c.nonceText("A", group.Path(), signed, block); now != served && strings.HasPrefix(now, "0x") {
 		t.Errorf("A has served the nonce %s for block %d, and now serves %s; stopped: %v", served, block, now, a.Status().Stopped)
+	}
+}
+
+// D gives A's own group, which does not exist yet, the chain id of A and B. Neither group may be stuck with that.
+func TestLostClaimBlocksNoOpeningAndNoMove(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, allParties...), 0)
+	a, alone := c.nodes["A"], []string{"A"}
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	group, claim := c.groupAt(a, ab), c.claimForA(wire.PartiesHash(ab))
+	c.upgradeUntilFinal(ab...)
+	claim()
+	c.upgradeUntilFinal(alone...)
+	signed, _ := c.signWith(group.ChainID, group.FirstNonce, nil, box)
+	_, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], Signed: signed}, "", alone)
+	c.wantError(err, "belongs to another group")
+
+	c.edit("C", func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+	c.change(map[string]*Node{"A": a, "B": c.nodes["B"], "C": c.nodes["C"]}, "A", withChainID(adding("C", contract)))
+	if g, err := a.GroupWithChainID(t.Context(), group.ChainID.Uint64(), a.Block()); err != nil || !slices.Equal(g.Parties, abc) {
+		t.Errorf("the URL leads to %+v, %v", g, err)
 	}
 }

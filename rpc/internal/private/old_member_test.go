@@ -96,11 +96,11 @@ func (c cheat) forgeChange() {
 		if c.IntN(3) == 0 { // only honest members get the id then
 			p.Leave, p.Add = []wire.Departure{{Party: c.party, Successor: p.Add[0]}}, p.Add[1:]
 		}
-		c.claimants = append(c.claimants, p.After())
 	}
 	if p.IsTagged, p.IsExtension = false, false; len(p.Contracts) == 0 {
 		return
 	}
+	c.claimants = append(c.claimants, p.After())
 	h := statedb.Handover{Proposal: p, Address: c.nextCreation(1), Block: c.node().Block() + 1}
 	c.forge(c.party, wire.Transaction{Data: p.Encode(), Parties: p.Audience()})
 	for _, voter := range wire.Without(p.Voters(), c.party) {
@@ -175,6 +175,12 @@ func (c *consortium) isInvented(party string, contract common.Address) bool {
 
 func isOfFinalGroup(x *Node, receipt *wire.Receipt) bool {
 	return x.Ledger.Registry.Standing(receipt.Group).IsFinalAfter(receipt.Block - 1)
+}
+
+// hasForgedPast reports whether a forged change may keep some parties from becoming final, which SECURITY.md states as a limit.
+func (l *life) hasForgedPast(party string, parties []string) bool {
+	isNamed := slices.ContainsFunc(l.claimants, func(named []string) bool { return slices.Equal(named, parties) })
+	return isNamed && !l.nodes[party].Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinal()
 }
 
 // firstPromised returns the first block that a node is asked about at the URLs of a chain. Its group was final by then, and had the id.

@@ -137,9 +137,9 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	}
 	state, done := k.LatestState()
 	defer done()
-	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
+	return k.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
 		isGone := k.Changes.isSuperseded(parties, p) || isAbandoned(identity, g, parties, k.Size(g.Parties))
-		if k.Registry.IsSameChain(g.Origin, p.Group) && !p.Concerns(parties) && !isGone {
+		if !p.Concerns(parties) && !isGone {
 			return localError{fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(parties))}
 		}
 		return nil

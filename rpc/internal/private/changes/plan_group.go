@@ -120,8 +120,8 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 	// A new party cannot check the origin, but it can tell if that belongs to one of its own groups.
 	state, done := c.LatestState()
 	defer done()
-	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		if c.Registry.IsSameChain(g.Origin, p.Group) && g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
+	return c.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
+		if g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
 			return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(parties))
 		}
 		return nil
@@ -135,6 +135,10 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 	now, done := c.Inspect()
 	defer done()
 	own, err := now.State.Group(wire.PartiesHash(parties))
+	// A forged change can give honest parties the id of a final group. They must still open, or no cheat could be removed in their favour.
+	if hasLost, lostErr := c.Registry.HasLost(now.State, own); hasLost && own.Origin != own.Parties || lostErr != nil {
+		return cmp.Or(err, lostErr)
+	}
 	chainID := own.ChainID(c.chain.ChainConfig().ChainID)
 	for address, p := range now.Extensions {
 		if err != nil || !p.IsTagged || !c.Registry.IsSameChain(p.Group, own.Origin) || p.Concerns(parties) || !wire.Overlaps(identity.Keys, p.After()) {
@@ -145,8 +149,8 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 			return fmt.Errorf("a change of other parties on this node claims the chain id %v, and has to end first", chainID)
 		}
 	}
-	return cmp.Or(err, now.State.EachGroup(identity.Keys, func(g statedb.Lineage, others []string) error {
-		if c.Registry.IsSameChain(g.Origin, own.Origin) && g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
+	return cmp.Or(err, c.Registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {
+		if g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
 			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
 				"remove it from that group's contracts with --new-chain-id", chainID)
 		}

@@ -3,7 +3,6 @@ package statedb
 import (
 	"fmt"
 	"math/big"
-	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -37,7 +36,7 @@ func (r *Results) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) 
 		s.Changes[string(g.NonceKey(sender))] = wire.Number(next + 1)
 	}
 	t.From, t.Nonce = sender, nonce
-	if holders, err := r.State.registry.Holders(s, g.Origin); len(holders) > 0 && !slices.Contains(holders, g.Parties) || err != nil {
+	if hasLost, err := s.registry.HasLost(s, g); hasLost || err != nil {
 		return nil, err // the hash belongs to the chain of another group
 	}
 	// A hash keeps its first receipt, even if a cheat has got another group the same chain id, and repeats the transaction there. But

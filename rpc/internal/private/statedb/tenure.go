@@ -114,6 +114,24 @@ func (r *Registry) Holders(s *State, origin common.Hash) (groups []common.Hash, 
 	return groups, err
 }
 
+// HasLost reports whether a group's chain id belongs to another group after a state, as that one has or had a better claim.
+func (r *Registry) HasLost(s *State, g Lineage) (bool, error) {
+	all, err := r.claims(s, g.Origin)
+	return slices.ContainsFunc(all, func(t Tenure) bool { return t.Group == g.Parties && t.IsOpen && r.isOutranked(t, all, s.Block) }), err
+}
+
+// EachClaimant visits the groups with one of some keys that have an origin's chain id, and have not lost it.
+func (r *Registry) EachClaimant(s *State, own []string, origin common.Hash, visit func(g Lineage, parties []string) error) error {
+	return s.EachGroup(own, func(g Lineage, parties []string) error {
+		if !r.IsSameChain(g.Origin, origin) {
+			return nil
+		} else if hasLost, err := r.HasLost(s, g); hasLost || err != nil {
+			return err
+		}
+		return visit(g, parties)
+	})
+}
+
 // wasOfFinalGroup reports whether a group has had an origin's chain id while it needed tags, up to the block after a state.
 func (r *Registry) wasOfFinalGroup(s *State, origin common.Hash) (bool, error) {
 	all, err := r.claims(s, origin)
