@@ -99,3 +99,28 @@ func TestOtherOriginTakesNoURLOfAFinalGroup(t *testing.T) {
 		})
 	}
 }
+
+// D gives A and D the chain id of A and C, and then another id. Only after that do A and C open their group.
+func TestClaimThatHasEndedCostsALaterGroupNothing(t *testing.T) {
+	t.Parallel()
+	c, a, _, _ := finalBoxes(t)
+	for i, origin := range []common.Hash{wire.PartiesHash(ac), {5}} {
+		change := c.approvedOffer(&wire.Proposal{Contracts: []common.Address{{7, byte(i)}}, Add: []string{"A"}, Group: origin})
+		if err := c.handOverInvented(change); err != nil {
+			t.Fatal("setup: ", err)
+		}
+	}
+	x := c.nodes["C"]
+	_, contract := c.private(x, 0, nil, box, "A")
+	c.commit(a, x)
+	group := c.groupAt(x, ac)
+	signed, hash := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
+	c.relay(x, signed, ac)
+	c.commit(a, x)
+	c.wantSameSuccess(c.receiptText("C", "/", hash), group.Path(), hash)
+	if g, err := a.GroupWithChainID(t.Context(), group.ChainID.Uint64(), a.Block()); err != nil || !slices.Equal(g.Parties, ac) {
+		t.Errorf("on A, the URL leads to %+v, %v", g, err)
+	}
+	_, err := c.offer(&wire.Proposal{Contracts: []common.Address{{8}}, Add: []string{"A"}, Group: wire.PartiesHash(ac)})
+	c.wantError(err, "claims the chain id")
+}

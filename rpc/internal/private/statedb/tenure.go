@@ -64,16 +64,19 @@ func (r *Registry) claims(s *State, origin common.Hash) ([]Tenure, error) {
 	return all, err
 }
 
-// takeBack lets the tenure of a new group begin with its opening, if it ends others there. A node signs that opening only after the
-// group that had claimed the id has been abandoned.
+// takeBack lets the tenure of a new group begin with its opening if its id was claimed earlier, and ends those claims there. A node
+// signs that opening only after the groups with such a claim have given it up or have been abandoned.
 func (r *Registry) takeBack(own Tenure, others []Tenure) Tenure {
 	g := r.Standing(own.Group)
 	if !g.NeedsTagsIn(1) || own.Until < g.OpenedAt {
 		return own
 	}
 	for i, t := range others {
-		if r.rank(t) == 0 && t.After < g.OpenedAt && (t.IsOpen || g.OpenedAt < t.Until) {
-			others[i].Until, others[i].IsOpen, own.After = g.OpenedAt, false, g.OpenedAt
+		if r.rank(t) != 0 || t.After >= g.OpenedAt {
+			continue
+		}
+		if own.After = g.OpenedAt; t.IsOpen || g.OpenedAt < t.Until {
+			others[i].Until, others[i].IsOpen = g.OpenedAt, false
 		}
 	}
 	return own
