@@ -1,13 +1,16 @@
 package private
 
 import (
+	"fmt"
 	"math/big"
 	"slices"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/vm"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -123,4 +126,51 @@ func TestClaimThatHasEndedCostsALaterGroupNothing(t *testing.T) {
 	}
 	_, err := c.offer(&wire.Proposal{Contracts: []common.Address{{8}}, Add: []string{"A"}, Group: wire.PartiesHash(ac)})
 	c.wantError(err, "claims the chain id")
+}
+
+// D has A sign the opening of A and D, and keeps it back. It hands a real contract to A and B, with the chain id of A and D, and
+// leaves. A and B use their group. D is no party of it, and now publishes the opening.
+func TestKeptOpeningTakesNoURLOfAFinalGroup(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	_, contract := c.private(d, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0))
+	block := c.commit(c.all()...)
+	d.Store.Db.Set(statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash([]string{"D"}).Bytes()), block), wire.PartiesHash(ad).Bytes(), nil)
+	kept := d.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: block}, ad, nil)
+	d.NameBlock(t.Context(), kept)
+	c.commit(c.all()...)
+	request := withChainID(replacing("D", "A", contract))
+	request.Add = []string{"B"}
+	c.change(c.nodes, "D", request)
+	c.takeAway("D")
+
+	group := c.groupAt(a, ab)
+	if a.Ledger.Registry.Standing(wire.PartiesHash(ad)).WasOpened() || group.Path() != c.groupAt(a, ad).Path() {
+		t.Fatal("setup: the claim has failed")
+	}
+	signed, hash := c.signWith(group.ChainID, group.FirstNonce, &contract, []byte{7})
+	c.relay(a, signed, ab)
+	block = c.commit(a, b)
+	ask := func(party string, block uint64) string {
+		logs := OpenPort(t, c.nodes[party], c.geth, group.Path())("eth_getLogs", fmt.Sprintf(`[{"fromBlock":"%#x","toBlock":"%#x"}]`, block, block))
+		return fmt.Sprint("receipt ", c.receiptText(party, group.Path(), hash), ", nonce ", c.nonceText(party, group.Path(), signed, block),
+			", logs ", logs.Get("result.#").Raw, logs.Get("error").Raw)
+	}
+	first, served := block, ask("A", block)
+
+	c.signedBy(kept, "A", "D")
+	c.commit(a, b)
+	next, _ := c.signWith(group.ChainID, group.FirstNonce+1, &contract, []byte{8})
+	c.relay(b, next, ab)
+	block = c.commit(a, b)
+	if now := ask("A", first); now != served {
+		t.Errorf("A has served %q, and now serves %q", served, now)
+	}
+	if atA, atB := ask("A", block), ask("B", block); atA != atB {
+		t.Errorf("at the group's URL, A serves %q, and B %q; stopped: %v", atA, atB, a.Status().Stopped)
+	}
+	if g, err := a.GroupWithChainID(t.Context(), group.ChainID.Uint64(), block); err != nil || !slices.Equal(g.Parties, ab) {
+		t.Errorf("on A, the URL of A and B now leads to %+v, %v", g, err)
+	}
 }

@@ -40,6 +40,7 @@ type openedGroup struct {
 	// finalAt is the block from whose end on the group's results are final, or 0. Payloads without tags count only up to the
 	// block cutoff then, and only if the checkpoint lists them.
 	finalAt, cutoff uint64
+	signedAt        uint64 // the parties had run this block when they signed the first opening
 	voting
 }
 
@@ -126,7 +127,7 @@ func (r *Registry) WasRetiredBefore(keys []string, block uint64) bool {
 func (r *Registry) open(g *openedGroup, d *wire.Decided) {
 	hash, block := wire.PartiesHash(d.Motion.Parties), d.At.Block()
 	if g == nil {
-		g = &openedGroup{parties: d.Motion.Parties}
+		g = &openedGroup{parties: d.Motion.Parties, signedAt: d.Content().Block}
 	}
 	if d.Content().Kind == wire.OpenNew {
 		g.finalAt = block
@@ -145,11 +146,11 @@ func (g *openedGroup) close(block uint64) {
 
 // standing is a copy of what the registry has about a group. The zero value is a group that was never opened.
 type standing struct {
-	Parties         []string
-	Key             wire.TagKey // the latest
-	Secrets         int
-	OpenedAt        uint64
-	FinalAt, Cutoff uint64
+	Parties            []string
+	Key                wire.TagKey // the latest
+	Secrets            int
+	SignedAt, OpenedAt uint64
+	FinalAt, Cutoff    uint64
 }
 
 func (s standing) WasOpened() bool { return s.Secrets > 0 }
@@ -169,7 +170,7 @@ func (r *Registry) Standing(group common.Hash) standing {
 	if g == nil {
 		return standing{}
 	}
-	return standing{g.parties, *g.keys[len(g.keys)-1], len(g.keys), g.keys[0].Opened, g.finalAt, g.cutoff}
+	return standing{g.parties, *g.keys[len(g.keys)-1], len(g.keys), g.signedAt, g.keys[0].Opened, g.finalAt, g.cutoff}
 }
 
 // KeyOf returns the key that has tagged some data. It first tries those of a likely group.

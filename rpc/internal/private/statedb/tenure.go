@@ -68,7 +68,8 @@ func (r *Registry) claims(s *State, origin common.Hash) ([]Tenure, error) {
 // signs that opening only after the groups with such a claim have given it up or have been abandoned.
 func (r *Registry) takeBack(own Tenure, others []Tenure) Tenure {
 	g := r.Standing(own.Group)
-	if !g.NeedsTagsIn(1) || own.Until < g.OpenedAt {
+	isUnseen := func(t Tenure) bool { return g.SignedAt < t.After && t.After <= g.OpenedAt } // a party can keep the opening back
+	if !g.NeedsTagsIn(1) || own.Until < g.OpenedAt || slices.ContainsFunc(others, isUnseen) {
 		return own
 	}
 	for i, t := range others {
