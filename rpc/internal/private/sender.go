@@ -289,6 +289,8 @@ func (s *Sender) checkChainID(d *draft) error {
 func (s *Sender) checkNotLost(d *draft) error {
 	if d.Signed == nil {
 		return nil
+	} else if _, err := s.chain.RequireConfig(); err != nil { // the groups' chain ids follow from the network's
+		return err
 	}
 	state, done := s.LatestState()
 	defer done()

@@ -117,6 +117,9 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 				"have it proposed again with --new-chain-id", listContracts(a.resident))
 		}
 	}
+	if _, err := c.chain.RequireConfig(); err != nil { // the groups' chain ids follow from the network's
+		return err
+	}
 	// A new party cannot check the origin, but it can tell if that belongs to one of its own groups.
 	state, done := c.LatestState()
 	defer done()
