@@ -41,7 +41,7 @@ func newIndexer(n *network, seed uint64) *indexer {
 func (i *indexer) ask(party string, mustAnswer bool, blocks ...*types.Block) {
 	x, node := i.nodes[party], i.managers[party].name // a node keeps its name with a new key
 	for _, contract := range i.contracts {
-		if parties, err := x.WritableParties(contract); err == nil && !i.isInvented(party, contract) {
+		if parties, err := x.WritableParties(contract); err == nil && !i.isInvented(party, contract) && !i.hasLostChainID(x, parties) {
 			i.urls[node] = wire.Union(i.urls[node], []string{i.groupAt(x, parties).Path(), i.listedURL(parties)})
 		}
 	}

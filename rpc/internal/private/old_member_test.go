@@ -183,6 +183,16 @@ func (l *life) hasForgedPast(party string, parties []string) bool {
 	return isNamed && !l.nodes[party].Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinal()
 }
 
+// hasLostChainID reports whether a forged change has given some parties the id of another group. The URL that names them then shows
+// their own transactions under that id, and so need not agree with the URLs of the other group.
+func (n *network) hasLostChainID(x *Node, parties []string) bool {
+	state, done := x.LatestState()
+	defer done()
+	g, _ := state.Group(wire.PartiesHash(parties))
+	hasLost, _ := x.Ledger.Registry.HasLost(state, g)
+	return n.hasOldMember && hasLost
+}
+
 // firstPromised returns the first block that a node is asked about at the URLs of a chain. Its group was final by then, and had the id.
 func (i *indexer) firstPromised(party, chain string) uint64 {
 	if i.hasOldMember && i.seenFrom[party+chain] == 0 {
