@@ -113,39 +113,49 @@ func (r *Reader) HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, er
 
 // anyGroupWith returns the group of this node that has the best claim to a chain id after a block.
 func (r *Reader) anyGroupWith(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
-	config, err := r.chain.RequireConfig()
-	if err != nil {
-		return nil, err
-	}
-	identity, err := r.manager.Identity(ctx)
-	if err != nil {
-		return nil, err
-	}
 	return readState(r, block, func(state *statedb.State) (*statedb.Group, error) {
-		origin, isKnown := r.origins.Get(chainID)
-		if !isKnown {
-			err := state.EachGroup(identity.Keys, func(g statedb.Lineage, _ []string) error {
-				if g.ChainID(config.ChainID).Uint64() == chainID {
-					origin, isKnown = g.Origin, true
-				}
-				return nil
-			})
-			if !isKnown || err != nil {
-				return nil, cmp.Or(err, errNoGroup(chainID))
-			}
-			r.origins.Add(chainID, origin)
+		origin, err := r.originOf(ctx, state, chainID)
+		if err != nil {
+			return nil, err
 		}
 		holders, err := r.Registry.Holders(state, origin)
 		for _, group := range holders {
 			var parties []string
 			if _, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, group[:]), &parties); err != nil {
 				return nil, err
-			} else if wire.Overlaps(parties, identity.Keys) {
+			} else if wire.Overlaps(parties, r.manager.LastIdentity().Keys) {
 				return r.chain.GroupIn(state, parties)
 			}
 		}
 		return nil, cmp.Or(err, errNoGroup(chainID))
 	})
+}
+
+// originOf returns an origin that gives a chain id. Only the first request for an id needs the transaction manager.
+func (r *Reader) originOf(ctx context.Context, state *statedb.State, chainID uint64) (common.Hash, error) {
+	origin, isKnown := r.origins.Get(chainID)
+	if isKnown {
+		return origin, nil
+	}
+	config, err := r.chain.RequireConfig()
+	if err != nil {
+		return origin, err
+	}
+	identity, err := r.manager.Identity(ctx)
+	if err != nil {
+		return origin, err
+	}
+	err = state.EachGroup(identity.Keys, func(g statedb.Lineage, _ []string) error {
+		if g.ChainID(config.ChainID).Uint64() == chainID {
+			origin, isKnown = g.Origin, true
+		}
+		return nil
+	})
+	if !isKnown || err != nil {
+		return origin, cmp.Or(err, errNoGroup(chainID))
+	}
+	r.origins.Add(chainID, origin)
+	return origin, nil
 }
 
 func errNoGroup(chainID uint64) error {
