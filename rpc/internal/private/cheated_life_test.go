@@ -434,7 +434,7 @@ func (l *life) observeBlock(whole *types.Block) (refusals int) {
 			} else if receipt, err := x.Receipt(hash, block); err == nil && l.isSameAnswer(x, block, ledger.Scope{Transaction: &hash}) {
 				if receipt != nil && receipt.Group == (common.Hash{}) && !l.hasOldMember && !l.isOfHonestParty(party, tx) {
 					l.Errorf("%s has a receipt for a payload without a tag: %+v", party, receipt)
-				} else if receipt != nil && !isOfFinalGroup(x, receipt) {
+				} else if receipt != nil && (receipt.Group == (common.Hash{}) || l.hasOldMember && !isOfFinalGroup(x, receipt)) {
 					receipt = nil // it is of no final group, like the note that a node shows for a copy of its own marker
 				}
 				text, _ := json.Marshal(receipt)
