@@ -31,11 +31,9 @@ func Open(settings ledger.Settings) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	keeper := changes.NewKeeper(x, settings)
-	sender := &Sender{
-		Ledger: x.Ledger, chain: x.Chain, manager: x.Manager, agreement: x.Agreement, changes: keeper.Changes, keeper: keeper, always: settings.Always,
-	}
-	return &Node{x.Ledger, x.Chain, x, ledger.NewReader(x), sender, keeper.Changes, keeper, x.Manager, x.Agreement}, nil
+	keeper, reader := changes.NewKeeper(x, settings), ledger.NewReader(x)
+	sender := &Sender{x.Ledger, reader, x.Chain, x.Manager, x.Agreement, keeper.Changes, keeper, settings.Always}
+	return &Node{x.Ledger, x.Chain, x, reader, sender, keeper.Changes, keeper, x.Manager, x.Agreement}, nil
 }
 
 // Status returns the node's progress and problems.

@@ -24,6 +24,7 @@ import (
 // Sender checks this node's transactions, and gives their payloads to the parties. It is safe for concurrent use.
 type Sender struct {
 	*ledger.Ledger
+	reader    *ledger.Reader
 	chain     *evm.Chain
 	manager   *tm.Client
 	agreement *ledger.Agreement
@@ -271,8 +272,10 @@ func (s *Sender) latestGroup(parties []string) (*statedb.Group, error) {
 
 // checkChainID refuses a transaction that is meant for one group, and would go to another.
 func (s *Sender) checkChainID(d *draft) error {
-	if err := s.checkNotLost(d); err != nil {
-		return err
+	if d.Signed != nil {
+		if err := s.reader.CheckSignedFor(d.Parties); err != nil {
+			return err
+		}
 	}
 	if d.ChainID == nil {
 		return nil
@@ -283,24 +286,6 @@ func (s *Sender) checkChainID(d *draft) error {
 			tm.JoinWithAnd(d.Parties), d.ChainID, g.Path())
 	}
 	return err
-}
-
-// checkNotLost refuses a signed transaction for a chain id that belongs to another group, as its hash would get no receipt.
-func (s *Sender) checkNotLost(d *draft) error {
-	if d.Signed == nil {
-		return nil
-	} else if _, err := s.chain.RequireConfig(); err != nil { // the groups' chain ids follow from the network's
-		return err
-	}
-	state, done := s.LatestState()
-	defer done()
-	g, err := state.Group(wire.PartiesHash(d.Parties))
-	hasLost, lostErr := s.Registry.HasLost(state, g)
-	if hasLost {
-		return fmt.Errorf("the chain id of %s belongs to another group of this node, as a member has forged a claim of it: let the node "+
-			"sign, with eth_sendTransaction, until a change of parties has brought the group another id", tm.JoinWithAnd(d.Parties))
-	}
-	return cmp.Or(err, lostErr)
 }
 
 // tag gives a draft version 4. It refuses to add to a group that is held, as the sender's checks would use an old state.

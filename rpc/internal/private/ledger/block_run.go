@@ -228,7 +228,7 @@ func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender str
 	delete(r.tracers, c.Tx.Hash())
 	ran := statedb.Placed{Transaction: *t, Sender: sender, Marker: c.Tx.Hash(), Index: c.Index}
 	var receipt *wire.Receipt
-	if err = cmp.Or(err, r.checkNotices(notices, t, nil), r.checkChanging(t, t.To)); err == nil {
+	if err = cmp.Or(err, r.checkNotices(notices, t, nil), r.checkChanging(t, t.To), r.checkChainID(t)); err == nil {
 		receipt, err = r.machine.Transaction(r.ctx, r.Results, ran)
 	}
 	if err == nil && receipt.Contract != nil && r.changing.MayTake(*receipt.Contract, t) { // a proposal, which the EVM does not run
@@ -273,6 +273,18 @@ func (r *blockRun) checkReads(g *evm.Overlay, wider FirstWait) error {
 		}
 	}
 	return nil
+}
+
+// checkChainID fails for a signed transaction while a change waits that may give its hash to another group.
+func (r *blockRun) checkChainID(t *wire.Transaction) error {
+	if t.Signed == nil {
+		return nil
+	}
+	claim, err := r.changing.claimOf(&r.Registry, r.State, t.Parties)
+	if err == nil && claim.At != 0 {
+		return errNeedsHeld
+	}
+	return err
 }
 
 // checkChanging fails if a change that waits may show a transaction another contract at an address, or none.

@@ -14,6 +14,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // GroupOf returns the group that these parties have after a block. The parties must be sorted.
@@ -62,12 +63,42 @@ func (r *Reader) Groups(ctx context.Context, block uint64) (groups []*statedb.Gr
 
 // GroupWithChainID returns the group that has a chain id after a block. It fails unless this node is a party.
 func (r *Reader) GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {
-	notices := r.Registry.NoticesFor(r.manager.LastIdentity()) // before the group, as an approval may change that meanwhile
+	// These come before the group, as an approval or a handover may change that meanwhile.
+	notices, changing := r.Registry.NoticesFor(r.manager.LastIdentity()), r.waitingChanges()
 	g, err := r.holderOf(ctx, chainID, block)
 	if err != nil {
 		return nil, err
 	}
-	return g, r.agreement.judgeNotices(notices, block, MovingChainID(g.Parties...))
+	return g, cmp.Or(r.judgeClaims(changing, g.Parties, block), r.agreement.judgeNotices(notices, block, MovingChainID(g.Parties...)))
+}
+
+// judgeClaims refuses if one of some changes may take the chain id of a group, also for the blocks that have run since.
+func (r *Reader) judgeClaims(changing waitingChanges, parties []string, block uint64) error {
+	state, done := r.LatestState()
+	defer done()
+	claim, err := changing.claimOf(&r.Registry, state, parties)
+	if err == nil && claim.Covers(block) {
+		return r.agreement.ErrHeld(claim)
+	}
+	return err
+}
+
+// CheckSignedFor refuses a signed transaction for parties whose chain id belongs to another group or may, as its hash would get no receipt.
+func (r *Reader) CheckSignedFor(parties []string) error {
+	if _, err := r.chain.RequireConfig(); err != nil { // the groups' chain ids follow from the network's
+		return err
+	} else if err := r.judgeClaims(r.waitingChanges(), parties, r.Block()); err != nil {
+		return err
+	}
+	state, done := r.LatestState()
+	defer done()
+	g, err := state.Group(wire.PartiesHash(parties))
+	hasLost, lostErr := r.Registry.HasLost(state, g)
+	if hasLost {
+		return fmt.Errorf("the chain id of %s belongs to another group of this node, as a member has forged a claim of it: let the node "+
+			"sign, with eth_sendTransaction, until a change of parties has brought the group another id", tm.JoinWithAnd(parties))
+	}
+	return cmp.Or(err, lostErr)
 }
 
 func (r *Reader) holderOf(ctx context.Context, chainID, block uint64) (*statedb.Group, error) {

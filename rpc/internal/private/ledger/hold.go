@@ -40,6 +40,18 @@ func (all waitingChanges) HaveBefore(at wire.Position, p *wire.Proposal) bool {
 	})
 }
 
+// claimOf returns the change that may take the chain id of some parties after a state. Its At is zero if there is none.
+func (all waitingChanges) claimOf(r *statedb.Registry, state *statedb.State, parties []string) (FirstWait, error) {
+	if len(all) == 0 {
+		return FirstWait{}, nil
+	}
+	g, err := state.Group(wire.PartiesHash(parties))
+	if i := slices.IndexFunc(all, func(change FirstWait) bool { return r.MayTakeChainID(change.Waiting, g) }); i >= 0 {
+		return all[i], err
+	}
+	return FirstWait{}, err
+}
+
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.
 func (l *Ledger) changeOf(a common.Address, block uint64) (FirstWait, bool) {
 	for _, change := range l.changing {
@@ -90,6 +102,12 @@ func (l *Ledger) CurrentHolds() holds {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
 	return l.holds
+}
+
+func (l *Ledger) waitingChanges() waitingChanges {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return l.changing
 }
 
 // holdOf returns the hold that hides an address after a block. A missing payload may create any contract. One that this node has

@@ -157,6 +157,9 @@ func (s standing) WasOpened() bool { return s.Secrets > 0 }
 func (s standing) IsOpen() bool    { return s.WasOpened() && s.Key.Closed == 0 }
 func (s standing) IsFinal() bool   { return s.FinalAt != 0 }
 
+// wasOpeningIn reports whether the first opening was signed and not on the chain yet in a block. A party can keep it back for long.
+func (s standing) wasOpeningIn(block uint64) bool { return s.SignedAt < block && block <= s.OpenedAt }
+
 // IsFinalAfter reports whether the group was final at the end of a block.
 func (s standing) IsFinalAfter(block uint64) bool { return s.IsFinal() && s.FinalAt <= block }
 

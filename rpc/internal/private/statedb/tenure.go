@@ -68,7 +68,7 @@ func (r *Registry) claims(s *State, origin common.Hash) ([]Tenure, error) {
 // signs that opening only after the groups with such a claim have given it up or have been abandoned.
 func (r *Registry) takeBack(own Tenure, others []Tenure) Tenure {
 	g := r.Standing(own.Group)
-	isUnseen := func(t Tenure) bool { return g.SignedAt < t.After && t.After <= g.OpenedAt } // a party can keep the opening back
+	isUnseen := func(t Tenure) bool { return g.wasOpeningIn(t.After) }
 	if !g.NeedsTagsIn(1) || own.Until < g.OpenedAt || slices.ContainsFunc(others, isUnseen) {
 		return own
 	}
@@ -81,6 +81,13 @@ func (r *Registry) takeBack(own Tenure, others []Tenure) Tenure {
 		}
 	}
 	return own
+}
+
+// MayTakeChainID reports whether a change that waits takes a group's chain id if it runs. This node has then signed the group's opening
+// without knowing of the change, and the id belongs to neither group until the change has ended.
+func (r *Registry) MayTakeChainID(change Waiting, g Lineage) bool {
+	claims := change.LacksText() || change.Origin != common.Hash{} && r.IsSameChain(change.Origin, g.Origin)
+	return claims && !change.IsNotice() && r.Standing(g.Parties).wasOpeningIn(change.At.Block())
 }
 
 // notFinal is the rank of a tenure in which the group has never needed tags.
