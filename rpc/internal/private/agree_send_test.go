@@ -9,6 +9,8 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 func TestStartSendsAllDigestsOnlyIfTheManagerMayLackSome(t *testing.T) {
@@ -92,9 +94,10 @@ func TestUndoingBlocksSendsOnlyTheDigestsThatTheyChanged(t *testing.T) {
 	t.Parallel()
 	n, a, b, _, _ := contractOfAAndB(t, 0)
 	_, later := n.private(a, 0, nil, box, "B")
-	block := n.commit(a, b)
+	deliver := n.untagged("B", wire.Transaction{Version: wire.Version2, To: &later, Parties: ab})
+	n.commit(a, b)
 	before := n.awaitSent(a, "A")
-	a.Executor.Rerun(block)
+	deliver()
 	n.until("the block is undone", func() bool {
 		return a.Backlog().Rewinds > 0
 	})

@@ -407,30 +407,36 @@ func (l *life) checkUndisturbed() {
 	}
 }
 
-// observe asks the honest nodes about some blocks, and checks the first two promises. It returns the number of refusals.
-func (l *life) observe(blocks ...*types.Block) (refusals int) {
+// observe asks the honest nodes about some blocks, and checks the first two promises. It returns the refusals.
+func (l *life) observe(blocks ...*types.Block) (refusals []error) {
 	for _, block := range blocks {
-		refusals += l.observeBlock(block)
+		refusals = append(refusals, l.observeBlock(block)...)
 	}
 	return refusals
 }
 
-func (l *life) observeBlock(whole *types.Block) (refusals int) {
+func (l *life) observeBlock(whole *types.Block) (refusals []error) {
 	block := whole.NumberU64()
 	for _, party := range honestParties {
 		x := l.nodes[party]
+		isRefused := func(err error) bool {
+			if err != nil {
+				refusals = append(refusals, fmt.Errorf("%s, block %d: %w", party, block, err))
+			}
+			return err != nil
+		}
 		for _, contract := range l.contracts {
 			if l.isInvented(party, contract) {
 				continue
 			}
-			refusals += l.observeContract(party, contract, whole)
+			isRefused(l.observeContract(party, contract, whole))
 			if parties, isKnown := x.Contract(contract); isKnown && !slices.Contains(parties, party) && !slices.Contains(l.mayLeave[party], contract) {
 				l.Errorf("%s has lost %v to %q without its consent", party, contract, parties)
 			}
 		}
 		for _, tx := range whole.Transactions() {
-			if hash := tx.Hash(); x.Judge(block, ledger.Scope{Transaction: &hash}) != nil {
-				refusals++
+			if hash := tx.Hash(); isRefused(x.Judge(block, ledger.Scope{Transaction: &hash})) {
+				continue
 			} else if receipt, err := x.Receipt(hash, block); err == nil && l.isSameAnswer(x, block, ledger.Scope{Transaction: &hash}) {
 				if receipt != nil && receipt.Group == (common.Hash{}) && !l.hasOldMember && !l.isOfHonestParty(party, tx) {
 					l.Errorf("%s has a receipt for a payload without a tag: %+v", party, receipt)
@@ -455,7 +461,7 @@ func (l *life) observeBlock(whole *types.Block) (refusals int) {
 	for _, difference := range l.changed {
 		l.Error("block", block, difference)
 	}
-	if l.counts["refused"] += refusals; l.Failed() {
+	if l.counts["refused"] += len(refusals); l.Failed() {
 		l.FailNow()
 	}
 	return refusals
@@ -485,17 +491,17 @@ func (l *life) isOfHonestParty(party string, tx *types.Transaction) bool {
 	return payload != nil && payload.Sender == party
 }
 
-func (l *life) observeContract(party string, contract common.Address, block *types.Block) (refusals int) {
+func (l *life) observeContract(party string, contract common.Address, block *types.Block) (refusal error) {
 	x, scope := l.nodes[party], ledger.Scope{Addresses: []common.Address{contract}, ReadsState: true}
 	// Before a node gets a contract it shows an empty address, and afterwards it refuses for that time.
 	if err := x.Judge(block.NumberU64(), scope); err == ledger.ErrPublic || ledger.ReasonOf(err) == ledger.ReasonNoHistory {
-		return 0
+		return nil
 	} else if err != nil {
-		return 1
+		return err
 	}
 	state, done, err := x.At(block.NumberU64())
 	if err != nil {
-		return 1
+		return err
 	}
 	defer done()
 	if found, _ := state.Account(contract); found != nil && l.isSameAnswer(x, block.NumberU64(), scope) {
@@ -505,7 +511,7 @@ func (l *life) observeContract(party string, contract common.Address, block *typ
 			l.record(fmt.Sprintf("%x", digest), parties, contract, block.Hash())
 		}
 	}
-	return 0
+	return nil
 }
 
 // settle waits until some parties have passed their payloads on, and have run all that they can.
@@ -592,8 +598,8 @@ func (l *life) checkRebuild() {
 	observeAll := func() []*types.Block {
 		l.untilFree(l.honest()...)
 		blocks := l.blocksFrom(l.finalFrom+1, l.nodes["A"].Block())
-		if refusals := l.observe(blocks...); refusals > 0 {
-			l.Fatal(refusals, "questions are refused in the end")
+		if refusals := l.observe(blocks...); len(refusals) > 0 {
+			l.Fatal(len(refusals), "questions are refused in the end, first on", refusals[0])
 		}
 		return blocks
 	}

@@ -96,3 +96,27 @@ func TestForgedChangeWithoutAStateNamesTheMemberToDeny(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// D has forged a complete handover that has no effect, as it names a public contract. A node looks at it again after each start, and
+// must not run all later blocks again for that.
+func TestHandoverWithoutAnEffectUndoesNoBlock(t *testing.T) {
+	t.Parallel()
+	c, _ := finalBesideOldMember(t, ab)
+	public := c.nextCreation(1)
+	c.public(1, nil, box)
+	approved := c.commit(c.all()...) + 1
+	c.forgeOffer(&wire.Proposal{Contracts: []common.Address{public}, Before: []string{"D"}, Add: []string{"A"}}, wire.Version3)()
+	a := c.nodes["A"]
+	if known, _ := a.PartyChanges(); len(known) != 1 || known[0].State != ledger.ChangeApproved {
+		t.Fatalf("setup: %+v", known)
+	}
+	c.stops["A"]()
+	c.startWith("A", c.stores["A"])
+	a = c.nodes["A"]
+	a.Revisit(approved)
+	c.commit(a)
+	c.commit(a)
+	if undone := a.Backlog().Rewinds; undone > 0 {
+		t.Errorf("A has gone back %d times", undone)
+	}
+}

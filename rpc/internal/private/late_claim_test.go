@@ -35,13 +35,13 @@ func finalBesideOldMember(t *testing.T, parties []string) (c *consortium, contra
 }
 
 // untagged publishes a marker without a tag, and returns a function that gives its payload to A.
-func (c *consortium) untagged(sender string, t wire.Transaction) (deliver func()) {
-	t.From, t.Nonce, t.Gas = c.account(1), c.nonces[c.account(1)], 1e6
+func (n *network) untagged(sender string, t wire.Transaction) (deliver func()) {
+	t.From, t.Nonce, t.Gas = n.account(1), n.nonces[n.account(1)], 1e6
 	text, _ := t.Encode()
 	hash := sha512.Sum512(text)
-	c.public(1, &wire.MarkerAddress, hash[:])
+	n.public(1, &wire.MarkerAddress, hash[:])
 	return func() {
-		c.edit("A", func(m *fakeManager) { m.take(hash[:], &tm.Payload{Payload: text, Sender: sender}) })
+		n.edit("A", func(m *fakeManager) { m.take(hash[:], &tm.Payload{Payload: text, Sender: sender}) })
 	}
 }
 

@@ -59,7 +59,7 @@ type Keeper struct {
 
 func NewKeeper(x *ledger.Executor, settings ledger.Settings) *Keeper {
 	c := &Changes{
-		Ledger: x.Ledger, chain: x.Chain, manager: x.Manager, agreement: x.Agreement, rerun: x.Rerun, handing: make(chan struct{}, 1),
+		Ledger: x.Ledger, chain: x.Chain, manager: x.Manager, agreement: x.Agreement, revisit: x.Revisit, handing: make(chan struct{}, 1),
 		warned:      lru.NewCache[common.Address, []Warning](maxCachedWarnings),
 		stagingPath: filepath.Join(settings.Store, "import"), stagingSecret: settings.Secret,
 	}

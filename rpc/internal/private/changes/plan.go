@@ -27,7 +27,7 @@ type Changes struct {
 	chain     *evm.Chain
 	manager   *tm.Client
 	agreement *ledger.Agreement
-	rerun     func(block uint64)                    // makes the executor run a block again
+	revisit   func(block uint64)                    // see Executor.Revisit
 	handing   chan struct{}                         // wakes handOver
 	warned    *lru.Cache[common.Address, []Warning] // by proposal
 

@@ -50,7 +50,7 @@ type Executor struct {
 	alwaysSince    uint64        // see loadAlwaysSince
 
 	// The ledger's lock guards these fields too.
-	rerunFrom    uint64 // first block to run again, or 0
+	due          []uint64 // blocks for Revisit
 	subscribers  map[chan statedb.Block]bool
 	acknowledged map[common.Hash]bool // groups that the guard has stopped, and that are to go on
 }

@@ -148,7 +148,7 @@ func (x *Executor) revisit(ctx context.Context, at uint64) error {
 // addsContract reports whether the results have an account that a block's stored ones lack, as after a late handover without tags.
 func (r *blockRun) addsContract(before *statedb.StoredBlock) bool {
 	for changed := range r.State.Changes {
-		if _, isStored := slices.BinarySearchFunc(before.Changed, []byte(changed), bytes.Compare); changed[0] == statedb.AccountKey && !isStored {
+		if changed[0] == statedb.AccountKey && !before.HasChanged(changed) {
 			return true
 		}
 	}
@@ -171,7 +171,7 @@ func (r *blockRun) onlyAddsTo(before *statedb.StoredBlock) (bool, error) {
 	waitsOnlyNow := func(w statedb.Waiting) bool {
 		return !slices.ContainsFunc(before.Waiting, func(old statedb.Waiting) bool { return old.At == w.At && wire.IsSubset(w.Groups, old.Groups) })
 	}
-	if slices.ContainsFunc(r.Executed, isNewAndUntagged) || len(r.Approved) > 0 || slices.ContainsFunc(r.Waiting, waitsOnlyNow) {
+	if slices.ContainsFunc(r.Executed, isNewAndUntagged) || slices.ContainsFunc(r.Waiting, waitsOnlyNow) {
 		return false, nil
 	}
 	for _, changed := range before.Changed {
@@ -180,12 +180,12 @@ func (r *blockRun) onlyAddsTo(before *statedb.StoredBlock) (bool, error) {
 		}
 	}
 	for changed, value := range r.State.Changes {
-		if !statedb.IsContractKey([]byte(changed)) {
-			continue
-		}
-		if stored, err := statedb.ReadAt(r.State.From, []byte(changed), r.block.Number()); err != nil {
+		stored, err := statedb.ReadAt(r.State.From, []byte(changed), r.block.Number())
+		isSame := bytes.Equal(stored, value)
+		// A change without tags has held no group, so later blocks may depend on anything new that it brings.
+		if err != nil || len(r.Approved) > 0 && !(isSame && before.HasChanged(changed)) {
 			return false, err
-		} else if bytes.Equal(stored, value) {
+		} else if isSame || !statedb.IsContractKey([]byte(changed)) {
 			continue
 		}
 		contract, _ := statedb.ContractOf([]byte(changed))

@@ -29,14 +29,14 @@ type arrivals struct {
 // are more. Any member can make many blocks name a payload, and send that again and again. So new blocks get their turn in between,
 // and all arrivals of one pass share one visit to each block.
 func (x *Executor) rewind(ctx context.Context) (hasMore bool, err error) {
-	x.lock.Lock()
-	first := x.rerunFrom
-	x.rerunFrom = 0
-	x.lock.Unlock()
-	if err = x.undoFrom(first); err == nil && len(x.late) == 0 {
+	if len(x.late) == 0 {
 		err = x.readArrivals(ctx)
 	}
-	if err != nil {
+	x.lock.Lock()
+	x.late, x.due = append(x.late, x.due...), nil
+	x.lock.Unlock()
+	slices.Sort(x.late)
+	if x.late = slices.Compact(x.late); err != nil {
 		return false, err
 	}
 	defer func() { x.Agreement.hasLateBlocks.Store(len(x.late) > 0) }()
@@ -63,10 +63,6 @@ func (x *Executor) rewind(ctx context.Context) (hasMore bool, err error) {
 
 // readArrivals lists the blocks that lacked the payloads which have arrived, and marks them as relevant.
 func (x *Executor) readArrivals(ctx context.Context) error {
-	defer func() {
-		slices.Sort(x.late)
-		x.late = slices.Compact(x.late)
-	}()
 	isRead := map[string]bool{}
 	for began := time.Now(); time.Since(began) < arrivalsWait; {
 		next, ok := x.nextArrivals(ctx)

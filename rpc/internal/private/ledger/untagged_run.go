@@ -108,11 +108,11 @@ func (r *blockRun) applyChange(address common.Address) error {
 	return err
 }
 
-// Rerun makes the executor go back and run a block again, for a handover without tags.
-func (x *Executor) Rerun(block uint64) {
+// Revisit has the executor look at a block again, for a handover without tags. Later blocks run again only if that has an effect now.
+func (x *Executor) Revisit(block uint64) {
 	x.lock.Lock()
 	defer x.lock.Unlock()
-	if (x.rerunFrom == 0 || block < x.rerunFrom) && !x.Journal.IsTagsOnly.Load() {
-		x.rerunFrom = block
+	if !x.Journal.IsTagsOnly.Load() {
+		x.due = append(x.due, block)
 	}
 }

@@ -1,6 +1,7 @@
 package statedb
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -31,6 +32,11 @@ func (s *Store) Incidents() ([]Incident, error) {
 // Knows reports whether a transaction has run or waits.
 func (r *StoredBlock) Knows(tx common.Hash) bool {
 	return r.HasRun(tx) || slices.ContainsFunc(r.Waiting, func(w Waiting) bool { return w.Transaction == tx })
+}
+
+func (r *StoredBlock) HasChanged(key string) bool {
+	_, isFound := slices.BinarySearchFunc(r.Changed, []byte(key), bytes.Compare)
+	return isFound
 }
 
 func (r *StoredBlock) HasRun(tx common.Hash) bool {
