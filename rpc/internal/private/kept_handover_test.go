@@ -3,6 +3,7 @@ package private
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,6 +16,31 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
+// signedHandover waits for a handover among the records that are being delayed.
+func (c *consortium) signedHandover() (handover []byte) {
+	c.until("the handover is signed", func() bool {
+		c.mining.Lock()
+		defer c.mining.Unlock()
+		for _, data := range *c.delayed {
+			var r tm.Record
+			if json.Unmarshal(data, &r) == nil && len(r.Content) > 0 {
+				if m := c.nodes["A"].DecodeMotion(r.Content, r.Parties); m != nil && m.Decision.Kind == wire.HandedOver {
+					handover = data
+				}
+			}
+		}
+		return handover != nil
+	})
+	return handover
+}
+
+// claimOnD makes D's node believe that D's own group has an origin.
+func (c *consortium) claimOnD(origin common.Hash) {
+	at := statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash([]string{"D"}).Bytes()), c.commit(c.all()...))
+	c.nodes["D"].Store.Db.Set(at, origin.Bytes(), nil)
+	c.commit(c.all()...)
+}
+
 // keptHandover has D keep back the opening of A and D, and the signed handover of a real contract to A and B, with the chain id of A
 // and D. It then publishes the opening, and goes away. The result has the record of the handover.
 func keptHandover(t *testing.T) (*consortium, []byte) {
@@ -25,9 +51,8 @@ func keptHandover(t *testing.T) (*consortium, []byte) {
 	if err := a.Open(t.Context(), ab, common.Address{}); err != nil {
 		t.Fatal("setup: ", err)
 	}
-	block := c.commit(c.all()...)
-	d.Store.Db.Set(statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash([]string{"D"}).Bytes()), block), wire.PartiesHash(ad).Bytes(), nil)
-	kept := d.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: block}, ad, nil)
+	c.claimOnD(wire.PartiesHash(ad))
+	kept := d.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: d.Block()}, ad, nil)
 	d.NameBlock(t.Context(), kept)
 	c.commit(c.all()...)
 	request := withChainID(replacing("D", "A", contract))
@@ -37,19 +62,7 @@ func keptHandover(t *testing.T) (*consortium, []byte) {
 	c.delaying(func() {
 		c.public(1, &wire.MarkerAddress, change)
 		c.commit(c.all()...)
-		c.until("the handover is signed", func() bool {
-			c.mining.Lock()
-			defer c.mining.Unlock()
-			for _, data := range *c.delayed {
-				var r tm.Record
-				if json.Unmarshal(data, &r) == nil && len(r.Content) > 0 {
-					if m := d.DecodeMotion(r.Content, r.Parties); m != nil && m.Decision.Kind == wire.HandedOver {
-						handover = data
-					}
-				}
-			}
-			return handover != nil
-		})
+		handover = c.signedHandover()
 		c.takeAway("D")
 	})
 	c.signedBy(kept, "A", "D")
@@ -110,5 +123,130 @@ func TestChainIDWaitsForAKeptHandover(t *testing.T) {
 				t.Errorf("A has served %q, and after a rebuild serves %q", served, now)
 			}
 		})
+	}
+}
+
+// wantRefusal waits until a node reports why it does not carry out a change.
+func (c *consortium) wantRefusal(x *Node, reason string) {
+	c.until("the node refuses the change", func() bool { return strings.Contains(fmt.Sprint(x.Status().Failing), reason) })
+}
+
+// D is no party of A and B. It adds A to a real contract, with the id that A and B get by their next move, and keeps the handover back.
+func TestKeptHandoverTakesNoChainIDThatAMoveLeavesBehind(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	_, offered := c.private(d, 0, nil, box)
+	c.private(d, 0, nil, box, "A")
+	_, moving := c.private(a, 0, nil, box, "B")
+	c.private(a, 0, nil, box, "B")
+	if err := a.Open(t.Context(), []string{"A"}, common.Address{}); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	c.commit(c.all()...)
+	move, _ := c.propose(a, withChainID(removing("B", moving))) // its address follows from its marker
+	c.claimOnD(statedb.GroupLeftBehind(&wire.Proposal{Before: ab}, move).Origin)
+	var handover []byte
+	c.delaying(func() {
+		c.public(1, &wire.MarkerAddress, c.keptRecord("D", withChainID(adding("A", offered))))
+		c.commit(c.all()...)
+		handover = c.signedHandover()
+		c.takeAway("D")
+	})
+	c.vote(b, 0, move, statedb.ExtensionVote(true))
+	c.commit(a, b)
+	c.wantRefusal(a, "claims the chain id that this one leaves behind")
+	again, _ := c.propose(a, withChainID(removing("B", moving)))
+	c.commit(a, b)
+	c.vote(b, 0, again, statedb.ExtensionVote(true))
+	c.commit(a, b)
+	c.untilState(a, again, ledger.ChangeDone)
+	c.public(1, &wire.MarkerAddress, handover)
+	c.untilFree(a, b)
+	if g, err := a.GroupWithChainID(t.Context(), c.groupAt(b, ab).ChainID.Uint64(), a.Block()); err != nil || !slices.Equal(g.Parties, ab) {
+		t.Errorf("on A, the URL of A and B leads to %+v, %v", g, err)
+	}
+}
+
+// D keeps back a signed move of its group with A and B. It offers A and B a real contract with the id that this move leaves behind.
+// It would be no party of their group, and could take its URL by publishing the move.
+func TestKeptMoveTakesNoURLOfAFinalGroup(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	a, d := c.nodes["A"], c.nodes["D"]
+	_, offered := c.private(d, 0, nil, box)
+	_, moving := c.private(d, 0, nil, box, "A", "B")
+	for _, parties := range [][]string{ad, ab} {
+		if err := a.Open(t.Context(), parties, common.Address{}); err != nil {
+			t.Fatal("setup: ", err)
+		}
+	}
+	c.commit(c.all()...)
+	c.delaying(func() {
+		move := c.nextCreation(0)
+		c.keptRecord("D", withChainID(removing("B", moving)))
+		c.claimOnD(statedb.GroupLeftBehind(&wire.Proposal{Before: abd}, move).Origin)
+		request := withChainID(replacing("D", "A", offered))
+		request.Add = []string{"B"}
+		claim, _ := c.propose(d, request)
+		c.commit(c.all()...)
+		for _, party := range ab {
+			c.vote(c.nodes[party], 0, claim, statedb.ExtensionVote(true))
+		}
+		c.commit(c.all()...)
+		c.wantRefusal(a, "claims a chain id that another approved change leaves behind")
+	})
+}
+
+// A chain id has gone from A and D to A. D has kept the record of an overtaken change, and publishes it behind a missing payload while A
+// and B open their group. A then adds B, with the chain id. D is no party of theirs, has invented nothing, and has kept no opening back.
+func TestFormerPartyPausesNoGroupThatOpensBesideItsRecord(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	a, d := c.nodes["A"], c.nodes["D"]
+	_, moving := c.private(a, 0, nil, box, "D")
+	_, staying := c.private(a, 0, nil, box, "D")
+	for party, x := range c.nodes {
+		if err := x.Open(t.Context(), []string{party}, common.Address{}); err != nil {
+			t.Fatal("setup: ", err)
+		}
+	}
+	c.commit(c.all()...)
+	var kept, first []byte
+	c.delaying(func() {
+		kept = c.keptRecord("A", withChainID(removing("A", staying)))
+		first = c.keptRecord("A", withChainID(removing("D", moving)))
+		c.takeAway("D")
+	})
+	c.public(1, &wire.MarkerAddress, first)
+	c.commit(c.all()...)
+	c.backUp("A")
+	a, b := c.nodes["A"], c.nodes["B"]
+
+	c.nodes["D"] = d // for its secret
+	c.holdByMarker(ad)
+	delete(c.nodes, "D")
+	c.commit(a, b)
+	c.public(1, &wire.MarkerAddress, kept)
+	if err := a.Open(t.Context(), ab, common.Address{}); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	c.commit(a, b)
+	change, _ := c.propose(a, withChainID(adding("B", moving)))
+	c.commit(a, b)
+	c.vote(b, 0, change, statedb.ExtensionVote(true))
+	c.commit(a, b)
+	c.untilState(a, change, ledger.ChangeDone)
+	c.untilState(b, change, ledger.ChangeDone)
+
+	group := c.groupAt(b, ab)
+	signed, _ := c.signWith(group.ChainID, group.FirstNonce, &moving, write(0, 5))
+	c.relay(b, signed, ab)
+	block := c.commit(a, b)
+	if h := a.CurrentHolds()[wire.PartiesHash(ab)]; h.At != 0 {
+		t.Error("on A, ", a.Describe(h))
+	}
+	if atA, atB := c.nonceText("A", group.Path(), signed, block), c.nonceText("B", group.Path(), signed, block); atA != atB {
+		t.Errorf("at the group's URL, B serves the nonce %s, and A %s", atB, atA)
 	}
 }

@@ -102,7 +102,7 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 			return err
 		}
 	}
-	if err := k.checkNoCollision(state, p, address); err != nil {
+	if err := k.checkNoCollision(p, address); err != nil {
 		return localError{err}
 	}
 	if isTrial {
@@ -135,6 +135,11 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	if !p.MovesGroup() {
 		return nil
 	}
+	promises, err := k.promisesOf(p.Group) // before the groups, as one may be kept meanwhile
+	isPromised := slices.ContainsFunc(promises, func(other ledger.Promise) bool { return other.IsLeftBehind })
+	if err != nil || isPromised && !wire.Overlaps(identity.Keys, p.Before) { // a present party knows that the id is the group's
+		return cmp.Or[error](err, localError{errors.New("the change claims a chain id that another approved change leaves behind")})
+	}
 	state, done := k.LatestState()
 	defer done()
 	return k.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
@@ -144,6 +149,12 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 		}
 		return nil
 	})
+}
+
+func (k *Keeper) promisesOf(origin common.Hash) ([]ledger.Promise, error) {
+	now, release := k.Inspect()
+	defer release()
+	return now.Promises(k.manager.LastIdentity().Keys, origin)
 }
 
 // checkNoneComing lets the handovers of one address or chain id take turns, in the order of their changes. A party can keep this
@@ -162,12 +173,23 @@ func (k *Keeper) checkNoneComing(change statedb.DecidedChange, p *wire.Proposal)
 
 // checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces, or
 // leave that group's chain id behind. A handover does not repeat this check, as any member could then block it by opening a group.
-func (k *Keeper) checkNoCollision(state *statedb.State, p *wire.Proposal, address common.Address) error {
+func (k *Keeper) checkNoCollision(p *wire.Proposal, address common.Address) error {
 	identity, network := k.manager.LastIdentity(), k.chain.ChainConfig().ChainID
 	if !p.MovesGroup() {
 		return nil
 	}
 	left := statedb.GroupLeftBehind(p, address)
+	promises, err := k.promisesOf(left.Origin)
+	for _, other := range promises {
+		if other.Address != address && wire.Overlaps(identity.Keys, p.Before) {
+			return fmt.Errorf("the approved change %v claims the chain id that this one leaves behind: propose it again", other.Address)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	state, done := k.LatestState()
+	defer done()
 	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), left.FirstNonce(network)}
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
 		collides := slices.Contains(taken, g.FirstNonce(network)) || k.Registry.IsSameChain(g.Origin, left.Origin)

@@ -143,16 +143,17 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 		return cmp.Or(err, lostErr)
 	}
 	chainID := own.ChainID(c.chain.ChainConfig().ChainID)
-	for address, p := range now.Extensions {
-		if err != nil || !p.IsTagged || !c.Registry.IsSameChain(p.Group, own.Origin) || p.Concerns(parties) || !wire.Overlaps(identity.Keys, p.After()) {
+	promises, promiseErr := now.Promises(identity.Keys, own.Origin)
+	for _, p := range promises {
+		if err != nil || p.Concerns(parties) {
 			continue
 		}
-		change, stateErr := now.ChangeState(address, identity)
+		change, stateErr := now.ChangeState(p.Address, identity) // a denial ends the claim, so that the group can open
 		if err = stateErr; change == ledger.ChangeApproved {
 			return fmt.Errorf("a change of other parties on this node claims the chain id %v, and has to end first", chainID)
 		}
 	}
-	return cmp.Or(err, c.Registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {
+	return cmp.Or(err, promiseErr, c.Registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {
 		if g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
 			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
 				"remove it from that group's contracts with --new-chain-id", chainID)

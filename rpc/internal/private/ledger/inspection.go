@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -56,6 +57,35 @@ func (i inspection) IsUnderWayUntagged(address common.Address, identity *tm.Iden
 	hasLeft := func(voter string) bool { return !identity.IsMember(identity.PresentKey(voter)) }
 	isOver := slices.ContainsFunc(p.Voters(), hasLeft) || i.of.Registry.Standing(wire.PartiesHash(p.After())).IsFinal()
 	return change == ChangeOpen || change == ChangeApproved && !isOver, err
+}
+
+// A Promise is an approved change with tags that has not run, and would give a chain id to a group of this node. Any of its parties can
+// have kept its signed decisions back, and publish them even after it has left the network.
+type Promise struct {
+	*wire.Proposal
+	Address      common.Address
+	IsLeftBehind bool // the id is the new one of the former parties
+}
+
+// Promises returns the promises of an origin's chain id to groups with one of some keys.
+func (i inspection) Promises(own []string, origin common.Hash) (all []Promise, _ error) {
+	for address, p := range i.Extensions {
+		if !p.IsTagged || !p.MovesGroup() {
+			continue
+		}
+		isLeftBehind := wire.Overlaps(own, p.Before) && i.of.Registry.IsSameChain(statedb.GroupLeftBehind(p, address).Origin, origin)
+		if !isLeftBehind && !(wire.Overlaps(own, p.After()) && i.of.Registry.IsSameChain(p.Group, origin)) {
+			continue
+		}
+		outcome, outcomeErr := i.State.Slot(address, statedb.OutcomeSlot)
+		effect, err := i.State.Effect(p, address)
+		if err = cmp.Or(outcomeErr, err); err != nil {
+			return nil, err
+		} else if outcome == statedb.Approved && effect != statedb.Applied && effect != statedb.Void {
+			all = append(all, Promise{p, address, isLeftBehind})
+		}
+	}
+	return all, nil
 }
 
 // States of a party change.

@@ -72,7 +72,7 @@ func (a *Agreement) judgeFormerHolders(parties []string, block uint64) error {
 			return t.Group == wire.PartiesHash(change.Before) && t.After <= change.At.Block() && change.At.Block() <= t.Until
 		}
 		mayMove := !change.IsNotice() || slices.ContainsFunc(tenures, wasHolder)
-		return change.At.Block() < tenures[0].After && mayMove && (change.Origin == origin || change.LacksText())
+		return change.At.Block() < tenures[0].After && mayMove && a.Registry.MayBring(change, origin)
 	})
 }
 

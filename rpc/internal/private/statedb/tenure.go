@@ -83,11 +83,15 @@ func (r *Registry) takeBack(own Tenure, others []Tenure) Tenure {
 	return own
 }
 
-// MayTakeChainID reports whether a change that waits takes a group's chain id if it runs. This node has then signed the group's opening
-// without knowing of the change, and the id belongs to neither group until the change has ended.
+// MayBring reports whether a change that waits may give an origin's chain id to its new parties.
+func (r *Registry) MayBring(change Waiting, origin common.Hash) bool {
+	return change.LacksText() || change.Origin != common.Hash{} && r.IsSameChain(change.Origin, origin)
+}
+
+// MayTakeChainID reports whether a change that waits takes a group's first chain id if it runs. This node has then signed the group's
+// opening without knowing of the change, and the id belongs to neither group until the change has ended.
 func (r *Registry) MayTakeChainID(change Waiting, g Lineage) bool {
-	claims := change.LacksText() || change.Origin != common.Hash{} && r.IsSameChain(change.Origin, g.Origin)
-	return claims && !change.IsNotice() && r.Standing(g.Parties).wasOpeningIn(change.At.Block())
+	return r.MayBring(change, g.Origin) && g.Origin == g.Parties && !change.IsNotice() && r.Standing(g.Parties).wasOpeningIn(change.At.Block())
 }
 
 // notFinal is the rank of a tenure in which the group has never needed tags.
