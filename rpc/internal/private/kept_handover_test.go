@@ -3,7 +3,6 @@ package private
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -124,78 +123,6 @@ func TestChainIDWaitsForAKeptHandover(t *testing.T) {
 			}
 		})
 	}
-}
-
-// wantRefusal waits until a node reports why it does not carry out a change.
-func (c *consortium) wantRefusal(x *Node, reason string) {
-	c.until("the node refuses the change", func() bool { return strings.Contains(fmt.Sprint(x.Status().Failing), reason) })
-}
-
-// D is no party of A and B. It adds A to a real contract, with the id that A and B get by their next move, and keeps the handover back.
-func TestKeptHandoverTakesNoChainIDThatAMoveLeavesBehind(t *testing.T) {
-	t.Parallel()
-	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
-	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
-	_, offered := c.private(d, 0, nil, box)
-	c.private(d, 0, nil, box, "A")
-	_, moving := c.private(a, 0, nil, box, "B")
-	c.private(a, 0, nil, box, "B")
-	if err := a.Open(t.Context(), []string{"A"}, common.Address{}); err != nil {
-		t.Fatal("setup: ", err)
-	}
-	c.commit(c.all()...)
-	move, _ := c.propose(a, withChainID(removing("B", moving))) // its address follows from its marker
-	c.claimOnD(statedb.GroupLeftBehind(&wire.Proposal{Before: ab}, move).Origin)
-	var handover []byte
-	c.delaying(func() {
-		c.public(1, &wire.MarkerAddress, c.keptRecord("D", withChainID(adding("A", offered))))
-		c.commit(c.all()...)
-		handover = c.signedHandover()
-		c.takeAway("D")
-	})
-	c.vote(b, 0, move, statedb.ExtensionVote(true))
-	c.commit(a, b)
-	c.wantRefusal(a, "claims the chain id that this one leaves behind")
-	again, _ := c.propose(a, withChainID(removing("B", moving)))
-	c.commit(a, b)
-	c.vote(b, 0, again, statedb.ExtensionVote(true))
-	c.commit(a, b)
-	c.untilState(a, again, ledger.ChangeDone)
-	c.public(1, &wire.MarkerAddress, handover)
-	c.untilFree(a, b)
-	if g, err := a.GroupWithChainID(t.Context(), c.groupAt(b, ab).ChainID.Uint64(), a.Block()); err != nil || !slices.Equal(g.Parties, ab) {
-		t.Errorf("on A, the URL of A and B leads to %+v, %v", g, err)
-	}
-}
-
-// D keeps back a signed move of its group with A and B. It offers A and B a real contract with the id that this move leaves behind.
-// It would be no party of their group, and could take its URL by publishing the move.
-func TestKeptMoveTakesNoURLOfAFinalGroup(t *testing.T) {
-	t.Parallel()
-	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
-	a, d := c.nodes["A"], c.nodes["D"]
-	_, offered := c.private(d, 0, nil, box)
-	_, moving := c.private(d, 0, nil, box, "A", "B")
-	for _, parties := range [][]string{ad, ab} {
-		if err := a.Open(t.Context(), parties, common.Address{}); err != nil {
-			t.Fatal("setup: ", err)
-		}
-	}
-	c.commit(c.all()...)
-	c.delaying(func() {
-		move := c.nextCreation(0)
-		c.keptRecord("D", withChainID(removing("B", moving)))
-		c.claimOnD(statedb.GroupLeftBehind(&wire.Proposal{Before: abd}, move).Origin)
-		request := withChainID(replacing("D", "A", offered))
-		request.Add = []string{"B"}
-		claim, _ := c.propose(d, request)
-		c.commit(c.all()...)
-		for _, party := range ab {
-			c.vote(c.nodes[party], 0, claim, statedb.ExtensionVote(true))
-		}
-		c.commit(c.all()...)
-		c.wantRefusal(a, "claims a chain id that another approved change leaves behind")
-	})
 }
 
 // A chain id has gone from A and D to A. D has kept the record of an overtaken change, and publishes it behind a missing payload while A

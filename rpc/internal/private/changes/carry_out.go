@@ -135,10 +135,10 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	if !p.MovesGroup() {
 		return nil
 	}
-	promises, err := k.promisesOf(p.Group) // before the groups, as one may be kept meanwhile
-	isPromised := slices.ContainsFunc(promises, func(other ledger.Promise) bool { return other.IsLeftBehind })
-	if err != nil || isPromised && !wire.Overlaps(identity.Keys, p.Before) { // a present party knows that the id is the group's
-		return cmp.Or[error](err, localError{errors.New("the change claims a chain id that another approved change leaves behind")})
+	if !wire.Overlaps(identity.Keys, p.Before) { // a present party knows that the id is the group's
+		if err := k.checkNotLeftBehind(p.Group); err != nil { // before the groups, as such a move may run meanwhile
+			return err
+		}
 	}
 	state, done := k.LatestState()
 	defer done()
@@ -151,10 +151,18 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	})
 }
 
-func (k *Keeper) promisesOf(origin common.Hash) ([]ledger.Promise, error) {
+// checkNotLeftBehind refuses the claim of a chain id that another change will give to its former parties.
+func (k *Keeper) checkNotLeftBehind(origin common.Hash) error {
+	own := k.manager.LastIdentity().Keys
 	now, release := k.Inspect()
 	defer release()
-	return now.Promises(k.manager.LastIdentity().Keys, origin)
+	promises, promiseErr := now.Promises(own, origin)
+	isOnChain, err := k.Registry.MayStillLeaveBehind(now.State, own, origin)
+	if err = cmp.Or(promiseErr, err); err == nil && (isOnChain || slices.ContainsFunc(promises, func(p ledger.Promise) bool { return p.IsLeftBehind })) {
+		return localError{errors.New("the change claims a chain id that another change or a notice leaves behind: let that end first, " +
+			"or propose this one again with --new-chain-id")}
+	}
+	return err
 }
 
 // checkNoneComing lets the handovers of one address or chain id take turns, in the order of their changes. A party can keep this
@@ -179,7 +187,9 @@ func (k *Keeper) checkNoCollision(p *wire.Proposal, address common.Address) erro
 		return nil
 	}
 	left := statedb.GroupLeftBehind(p, address)
-	promises, err := k.promisesOf(left.Origin)
+	now, release := k.Inspect()
+	promises, err := now.Promises(identity.Keys, left.Origin)
+	release()
 	for _, other := range promises {
 		if other.Address != address && wire.Overlaps(identity.Keys, p.Before) {
 			return fmt.Errorf("the approved change %v claims the chain id that this one leaves behind: propose it again", other.Address)

@@ -42,14 +42,12 @@ func (all waitingChanges) HaveBefore(at wire.Position, p *wire.Proposal) bool {
 
 // claimOf returns the change that may take the chain id of some parties after a state. Its At is zero if there is none.
 func (all waitingChanges) claimOf(r *statedb.Registry, state *statedb.State, parties []string) (FirstWait, error) {
-	if len(all) == 0 {
-		return FirstWait{}, nil
+	for _, change := range all {
+		if mayTake, err := r.MayTakeChainID(state, change.Waiting, wire.PartiesHash(parties)); mayTake || err != nil {
+			return change, err
+		}
 	}
-	g, err := state.Group(wire.PartiesHash(parties))
-	if i := slices.IndexFunc(all, func(change FirstWait) bool { return r.MayTakeChainID(change.Waiting, g) }); i >= 0 {
-		return all[i], err
-	}
-	return FirstWait{}, err
+	return FirstWait{}, nil
 }
 
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.

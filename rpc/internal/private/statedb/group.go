@@ -126,6 +126,10 @@ func (s *State) hasBeen(g Lineage, p *wire.Proposal) (bool, error) {
 	if standing := s.registry.Standing(g.Parties); p.IsTagged && standing.NeedsTagsIn(s.Block+1) {
 		since = standing.Cutoff
 	}
+	return s.hasBeenSince(g, since)
+}
+
+func (s *State) hasBeenSince(g Lineage, since uint64) (bool, error) {
 	first, firstErr := NewState(s.From, since).Group(g.Parties)
 	present, presentErr := s.Group(g.Parties)
 	isFound := first == g || present == g

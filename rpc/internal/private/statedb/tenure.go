@@ -19,6 +19,7 @@ type Tenure struct {
 	Group        common.Hash
 	After, Until uint64 // blocks
 	IsOpen       bool   // the group still has the id, and Until is the state's block
+	isLeftBehind bool   // the group has got a new id, as a move has taken its former one
 }
 
 // SetNetwork gives the registry the network's chain id, from which those of the groups follow. It is called before any block runs.
@@ -42,14 +43,14 @@ func (r *Registry) IsSameChain(a, b common.Hash) bool {
 func (r *Registry) claims(s *State, origin common.Hash) ([]Tenure, error) {
 	var all []Tenure
 	until := map[common.Hash]uint64{}
-	tenure := func(holder common.Hash, after uint64) Tenure {
-		return Tenure{holder, after, cmp.Or(until[holder], s.Block), until[holder] == 0}
+	tenure := func(g Lineage, after uint64) Tenure {
+		return Tenure{g.Parties, after, cmp.Or(until[g.Parties], s.Block), until[g.Parties] == 0, r.wasLeftBehind(g, after)}
 	}
 	err := Each(s.From, Key(OriginKey), nil, func(versioned, value []byte) (bool, error) { // each group's latest first
 		key, block := versionOf(versioned)
 		if holder := common.Hash(key[1:]); block <= s.Block {
-			if r.IsSameChain(common.BytesToHash(value), origin) {
-				all = append(all, tenure(holder, block))
+			if g := (Lineage{holder, common.BytesToHash(value)}); r.IsSameChain(g.Origin, origin) {
+				all = append(all, tenure(g, block))
 			}
 			until[holder] = block
 		}
@@ -57,7 +58,7 @@ func (r *Registry) claims(s *State, origin common.Hash) ([]Tenure, error) {
 	})
 	for _, first := range append(wire.Without(r.Opened(), origin), origin) { // an origin is the hash of its first parties, if of any
 		if r.IsSameChain(first, origin) {
-			all = append(all, r.takeBack(tenure(first, 0), all))
+			all = append(all, r.takeBack(tenure(Lineage{first, first}, 0), all))
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Tenure) int { return cmp.Compare(b.After, a.After) })
@@ -73,7 +74,7 @@ func (r *Registry) takeBack(own Tenure, others []Tenure) Tenure {
 		return own
 	}
 	for i, t := range others {
-		if r.rank(t) != 0 || t.After >= g.OpenedAt {
+		if r.rank(t) > rankLeftBehind || t.After >= g.OpenedAt {
 			continue
 		}
 		if own.After = g.OpenedAt; t.IsOpen || g.OpenedAt < t.Until {
@@ -88,25 +89,60 @@ func (r *Registry) MayBring(change Waiting, origin common.Hash) bool {
 	return change.LacksText() || change.Origin != common.Hash{} && r.IsSameChain(change.Origin, origin)
 }
 
-// MayTakeChainID reports whether a change that waits takes a group's first chain id if it runs. This node has then signed the group's
-// opening without knowing of the change, and the id belongs to neither group until the change has ended.
-func (r *Registry) MayTakeChainID(change Waiting, g Lineage) bool {
-	return r.MayBring(change, g.Origin) && g.Origin == g.Parties && !change.IsNotice() && r.Standing(g.Parties).wasOpeningIn(change.At.Block())
+// MayTakeChainID reports whether a change that waits takes the chain id that a group has after a state, if it runs. This node has then
+// signed the group's opening or its move without knowing of that change, and the id belongs to neither until the change has ended.
+func (r *Registry) MayTakeChainID(s *State, change Waiting, group common.Hash) (bool, error) {
+	origin, since, err := VersionAt(s.From, Key(OriginKey, group[:]), s.Block)
+	g, block := Lineage{group, cmp.Or(common.BytesToHash(origin), group)}, change.At.Block()
+	isUnseen := g.Origin == group && r.Standing(group).wasOpeningIn(block) || block <= since && r.wasLeftBehind(g, since)
+	return isUnseen && !change.IsNotice() && r.MayBring(change, g.Origin), err
 }
 
-// notFinal is the rank of a tenure in which the group has never needed tags.
-const notFinal = math.MaxUint64
+func leftBehindBy(d *wire.Decided) Lineage {
+	return GroupLeftBehind(&wire.Proposal{Before: d.Motion.Flagged(wire.FlagBefore)}, d.Content().Proposal)
+}
+
+// wasLeftBehind reports whether a change with tags in a block gives a group its origin as the former parties.
+func (r *Registry) wasLeftBehind(g Lineage, block uint64) bool {
+	return slices.ContainsFunc(r.StepsIn(block), func(d *wire.Decided) bool { return leftBehindBy(d) == g })
+}
+
+// MayStillLeaveBehind reports whether a change on the chain would give an origin's chain id to former parties with one of some keys, and
+// has not done so after a state. It may wait, or be a notice. This needs only its record, as a party can withhold the text.
+func (r *Registry) MayStillLeaveBehind(s *State, own []string, origin common.Hash) (bool, error) {
+	all := r.ChangesFrom(0)
+	r.mu.RLock()
+	all = append(all, r.notices...)
+	r.mu.RUnlock()
+	for _, d := range all {
+		if g := leftBehindBy(d); wire.Overlaps(own, d.Motion.Flagged(wire.FlagBefore)) && r.IsSameChain(g.Origin, origin) {
+			if hasRun, err := s.hasBeenSince(g, 0); !hasRun || err != nil {
+				return true, err
+			}
+		}
+	}
+	return false, nil
+}
+
+// Ranks of tenures. Between the last two are those of the groups that have become final during theirs.
+const (
+	rankTagged     = 0
+	rankLeftBehind = 1              // such a tenure can begin after the id was given to others, by a kept record or a notice
+	rankNotFinal   = math.MaxUint64 // the group has never needed tags
+)
 
 // rank orders the claims of a chain id, the best first: those that no payload without a tag can have made, and then the groups in the
 // order in which they have become final. So no later forgery takes an id from a final group.
 func (r *Registry) rank(t Tenure) uint64 {
 	switch g := r.Standing(t.Group); {
+	case g.NeedsTagsIn(t.After) && t.isLeftBehind:
+		return rankLeftBehind
 	case g.NeedsTagsIn(t.After):
-		return 0
+		return rankTagged
 	case g.NeedsTagsIn(t.Until), t.IsOpen && g.NeedsTagsIn(t.Until+1):
-		return g.FinalAt
+		return rankLeftBehind + g.FinalAt
 	}
-	return notFinal
+	return rankNotFinal
 }
 
 // isOutranked reports whether there was a better claim than a tenure at some time from its start to a block.
@@ -150,7 +186,7 @@ func (r *Registry) EachClaimant(s *State, own []string, origin common.Hash, visi
 // wasOfFinalGroup reports whether a group has had an origin's chain id while it needed tags, up to the block after a state.
 func (r *Registry) wasOfFinalGroup(s *State, origin common.Hash) (bool, error) {
 	all, err := r.claims(s, origin)
-	return slices.ContainsFunc(all, func(t Tenure) bool { return r.rank(t) != notFinal }), err
+	return slices.ContainsFunc(all, func(t Tenure) bool { return r.rank(t) != rankNotFinal }), err
 }
 
 // Tenures returns the tenures of a group's present chain id that this node knows, the latest first. It leaves out those of other groups
