@@ -177,3 +177,27 @@ func TestFormerPartyPausesNoGroupThatOpensBesideItsRecord(t *testing.T) {
 		t.Errorf("at the group's URL, B serves the nonce %s, and A %s", atB, atA)
 	}
 }
+
+// The id of A and D waits for a kept handover. It must not go to A alone, where it would wait no more.
+func TestClaimedChainIDDoesNotMove(t *testing.T) {
+	t.Parallel()
+	c, handover := keptHandover(t)
+	a, b := c.nodes["A"], c.nodes["B"]
+	if err := a.Open(t.Context(), []string{"A"}, common.Address{}); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	_, contract := c.private(a, 0, nil, box, "D")
+	c.commit(a, b)
+	leaves := removing("D", contract)
+	if _, err := a.PlanChange(t.Context(), leaves); !strings.Contains(fmt.Sprint(err), "--new-chain-id") {
+		t.Error("A would propose to move a chain id that waits: ", err)
+	}
+	c.public(1, &wire.MarkerAddress, handover)
+	c.untilFree(a, b)
+	if _, err := a.PlanChange(t.Context(), withChainID(leaves)); !strings.Contains(fmt.Sprint(err), "--new-chain-id") {
+		t.Error("A would propose to move a chain id that is lost: ", err)
+	}
+	if _, err := a.PlanChange(t.Context(), leaves); err != nil {
+		t.Error("A cannot remove D: ", err)
+	}
+}

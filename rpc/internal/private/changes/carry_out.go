@@ -102,7 +102,7 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 			return err
 		}
 	}
-	if err := k.checkNoCollision(p, address); err != nil {
+	if err := cmp.Or(k.Changes.checkOwnsChainID(identity, p), k.checkNoCollision(p, address)); err != nil {
 		return localError{err}
 	}
 	if isTrial {

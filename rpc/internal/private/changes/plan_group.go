@@ -88,6 +88,8 @@ func (c *Changes) planGroup(ctx context.Context, p *wire.Proposal, keepChainID *
 	}
 	if p.IsImport() || keepChainID != nil && !*keepChainID {
 		return nil
+	} else if _, err := c.chain.RequireConfig(); err != nil { // the groups' chain ids follow from the network's
+		return err
 	}
 	if keepChainID == nil {
 		if a, err := c.affectedBy(p); err != nil || version < wire.Version3 || len(a.moving) == 0 || len(a.staying)+len(a.resident) > 0 {
@@ -97,14 +99,31 @@ func (c *Changes) planGroup(ctx context.Context, p *wire.Proposal, keepChainID *
 	state, done := c.LatestState()
 	defer done()
 	g, err := state.Group(wire.PartiesHash(p.Before))
-	p.Group = g.Origin
-	return err
+	hasLost, lostErr := c.Registry.HasLost(state, g)
+	if !hasLost || keepChainID != nil {
+		p.Group = g.Origin
+	}
+	return cmp.Or(err, lostErr)
+}
+
+// checkOwnsChainID lets a present party refuse to move a chain id that is not surely its group's.
+func (c *Changes) checkOwnsChainID(identity *tm.Identity, p *wire.Proposal) error {
+	if !p.MovesGroup() || !wire.Overlaps(identity.Keys, p.Before) {
+		return nil
+	}
+	now, done := c.Inspect()
+	defer done()
+	return now.CheckMayMove(p)
 }
 
 // checkMove refuses to approve the move of a group if this node knows better than its proposer.
 func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
-	if !p.MovesGroup() || !wire.Overlaps(identity.Keys, p.After()) {
+	if !p.MovesGroup() {
 		return nil
+	} else if _, err := c.chain.RequireConfig(); err != nil {
+		return err
+	} else if err := c.checkOwnsChainID(identity, p); err != nil || !wire.Overlaps(identity.Keys, p.After()) {
+		return err
 	}
 	isRenewal := p.SuccessorOf(p.Proposer) != "" && !identity.IsMember(p.Proposer) // its node stays, with a new key
 	if p.Proposer != "" && !slices.Contains(p.After(), p.Proposer) && !isRenewal {
@@ -116,9 +135,6 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 			return fmt.Errorf("%s would get another chain id, which the proposer could not know: decline the change, and "+
 				"have it proposed again with --new-chain-id", listContracts(a.resident))
 		}
-	}
-	if _, err := c.chain.RequireConfig(); err != nil { // the groups' chain ids follow from the network's
-		return err
 	}
 	// A new party cannot check the origin, but it can tell if that belongs to one of its own groups.
 	state, done := c.LatestState()

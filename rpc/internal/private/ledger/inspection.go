@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -57,6 +58,17 @@ func (i inspection) IsUnderWayUntagged(address common.Address, identity *tm.Iden
 	hasLeft := func(voter string) bool { return !identity.IsMember(identity.PresentKey(voter)) }
 	isOver := slices.ContainsFunc(p.Voters(), hasLeft) || i.of.Registry.Standing(wire.PartiesHash(p.After())).IsFinal()
 	return change == ChangeOpen || change == ChangeApproved && !isOver, err
+}
+
+// CheckMayMove refuses to move a group whose chain id belongs to another group, or may. The new parties' claim would look like a good one.
+func (i inspection) CheckMayMove(p *wire.Proposal) error {
+	g, groupErr := i.State.Group(wire.PartiesHash(p.Before))
+	claim, claimErr := i.Changing.claimOf(&i.of.Registry, i.State, p.Before)
+	hasLost, err := i.of.Registry.HasLost(i.State, g)
+	if g == statedb.GroupBefore(p) && (hasLost || claim.At != 0) { // otherwise the change is void
+		return errors.New("another change has claimed the group's chain id, so it cannot move: propose this one with --new-chain-id")
+	}
+	return cmp.Or(groupErr, claimErr, err)
 }
 
 // A Promise is an approved change with tags that has not run, and would give a chain id to a group of this node. Any of its parties can
