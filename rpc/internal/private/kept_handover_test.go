@@ -70,6 +70,31 @@ func keptHandover(t *testing.T) (*consortium, []byte) {
 	return c, handover
 }
 
+// wantChainIDWaits has another party send a signed transaction with a log to a group, and checks that A answers nothing about it. The
+// result asks A again: for the receipt at the plain URL, and for the receipt, the logs and the nonce at the group's.
+func (c *consortium) wantChainIDWaits(sender string, parties []string) (ask func() []string) {
+	group := c.groupAt(c.nodes["A"], parties)
+	if err := c.nodes["A"].CheckSignedFor(parties); ledger.ReasonOf(err) != ledger.ReasonHeld {
+		c.Error("A would send a signed transaction: ", err)
+	}
+	signed, hash := c.signWith(group.ChainID, group.FirstNonce, nil, []byte{byte(vm.PUSH0), byte(vm.PUSH0), byte(vm.LOG0)})
+	c.relay(c.nodes[sender], signed, parties)
+	block := c.commit(c.all()...)
+	ask = func() []string {
+		logs := OpenPort(c.T, c.nodes["A"], c.geth, group.Path())("eth_getLogs", fmt.Sprintf(`[{"fromBlock":"%#x","toBlock":"%#x"}]`, block, block))
+		return []string{
+			c.receiptText("A", "/", hash), c.receiptText("A", group.Path(), hash), logs.Get("result.#").Raw + logs.Get("error").Raw,
+			c.nonceText("A", group.Path(), signed, block),
+		}
+	}
+	for i, answer := range ask() {
+		if isNull := i == 0 && answer == " "; !isNull && !strings.Contains(answer, "paused") {
+			c.Errorf("A serves %q while the handover is open", answer)
+		}
+	}
+	return ask
+}
+
 // D sends a signed transaction to its group with A. Only afterwards is it decided whether that group keeps its chain id.
 func TestChainIDWaitsForAKeptHandover(t *testing.T) {
 	t.Parallel()
@@ -77,35 +102,14 @@ func TestChainIDWaitsForAKeptHandover(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c, handover := keptHandover(t)
-			a, b, group := c.nodes["A"], c.nodes["B"], c.groupAt(c.nodes["A"], ad)
-			if err := a.CheckSignedFor(ad); ledger.ReasonOf(err) != ledger.ReasonHeld {
-				t.Error("A would send a signed transaction: ", err)
-			}
-			signed, hash := c.signWith(group.ChainID, group.FirstNonce, nil, []byte{byte(vm.PUSH0), byte(vm.PUSH0), byte(vm.LOG0)})
-			var block uint64
+			a, b := c.nodes["A"], c.nodes["B"]
+			var ask func() []string
 			c.delaying(func() {
 				c.startWith("D", c.stores["D"])
 				c.commit(c.all()...)
-				c.relay(c.nodes["D"], signed, ad)
-				block = c.commit(c.all()...)
+				ask = c.wantChainIDWaits("D", ad)
 				c.takeAway("D")
 			})
-			ask := func() []string {
-				logs := OpenPort(t, c.nodes["A"], c.geth, group.Path())("eth_getLogs", fmt.Sprintf(`[{"fromBlock":"%#x","toBlock":"%#x"}]`, block, block))
-				return []string{
-					c.receiptText("A", "/", hash), c.receiptText("A", group.Path(), hash), logs.Get("result.#").Raw + logs.Get("error").Raw,
-					c.nonceText("A", group.Path(), signed, block),
-				}
-			}
-			if receipt := ask()[0]; strings.HasPrefix(receipt, "0x") {
-				t.Errorf("A serves the receipt %q while the handover is open", receipt)
-			}
-			for _, answer := range ask()[1:] {
-				if !strings.Contains(answer, "paused") {
-					t.Errorf("A serves %q while the handover is open", answer)
-				}
-			}
-
 			if isVoided {
 				c.edit("D", hasLeft, a, b)
 				c.until("the handover has ended", func() bool { c.commit(a, b); return len(b.CurrentHolds()) == 0 })

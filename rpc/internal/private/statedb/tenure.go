@@ -90,11 +90,13 @@ func (r *Registry) MayBring(change Waiting, origin common.Hash) bool {
 }
 
 // MayTakeChainID reports whether a change that waits takes the chain id that a group has after a state, if it runs. This node has then
-// signed the group's opening or its move without knowing of that change, and the id belongs to neither until the change has ended.
+// signed the group's opening, its checkpoint or its move without knowing of that change, and the id belongs to neither until that has ended.
 func (r *Registry) MayTakeChainID(s *State, change Waiting, group common.Hash) (bool, error) {
 	origin, since, err := VersionAt(s.From, Key(OriginKey, group[:]), s.Block)
-	g, block := Lineage{group, cmp.Or(common.BytesToHash(origin), group)}, change.At.Block()
-	isUnseen := g.Origin == group && r.Standing(group).wasOpeningIn(block) || block <= since && r.wasLeftBehind(g, since)
+	g, standing, block := Lineage{group, cmp.Or(common.BytesToHash(origin), group)}, r.Standing(group), change.At.Block()
+	isUnseen := g.Origin == group && standing.wasOpeningIn(block) ||
+		max(block, since) <= standing.FinalAt && !standing.NeedsTagsIn(1) || // any change with tags outranks an id from before a checkpoint
+		block <= since && r.wasLeftBehind(g, since)
 	return isUnseen && !change.IsNotice() && r.MayBring(change, g.Origin), err
 }
 
