@@ -156,7 +156,7 @@ func (l *life) checkChainIDs() {
 			x := l.nodes[party]
 			block := x.Block()
 			parties, err := x.WritableParties(contract)
-			if err != nil || l.isInvented(party, contract) {
+			if err != nil || l.isInvented(party, contract) || l.mayHaveForgedChainID(x, parties) {
 				continue
 			}
 			g, err := x.GroupWithChainID(l.Context(), l.groupAt(x, parties).ChainID.Uint64(), block)
@@ -165,6 +165,13 @@ func (l *life) checkChainIDs() {
 			}
 		}
 	}
+}
+
+// mayHaveForgedChainID reports whether a forged change has named some parties that were no final group at the start. SECURITY.md states
+// that it can give them the chain id of another group, which keeps its URL.
+func (l *life) mayHaveForgedChainID(x *Node, parties []string) bool {
+	isNamed := slices.ContainsFunc(l.claimants, func(named []string) bool { return slices.Equal(named, parties) })
+	return isNamed && !x.Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinalAfter(l.finalFrom)
 }
 
 // isInvented reports whether a forged change has given a node its own contract at the address of one that it is no party of.
