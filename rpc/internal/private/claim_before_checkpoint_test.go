@@ -1,7 +1,10 @@
 package private
 
 import (
+	"fmt"
 	"maps"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -11,26 +14,13 @@ import (
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
-// C keeps back the signed handover of a real contract to A and B, with a chain id. D forges a change without tags that gives the same
-// id to A and D, after their opening and before their checkpoint. That group becomes final.
-func TestChainIDOfACheckpointWaitsForAnEarlierClaim(t *testing.T) {
-	t.Parallel()
-	c := newConsortium(newNetwork(t, allParties...), 0)
+// keepClaim has C keep back the signed handover of a real contract to A and B, with an origin.
+func (c *consortium) keepClaim(origin common.Hash) {
 	a, cheat := c.nodes["A"], c.nodes["C"]
-	origin := wire.PartiesHash([]string{"C", "D"})
-	c.private(a, 0, nil, box, "D")
-	c.commit(c.all()...)
-	forged := c.claimChainID([]string{"C", "D"})
-	for _, party := range abc {
-		c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
-	}
-	if err := c.nodes["D"].Open(t.Context(), ad, common.Address{}); err != nil {
-		t.Fatal("setup: ", err)
-	}
 	_, contract := c.private(cheat, 0, nil, box)
 	c.private(cheat, 0, nil, box, "A", "B")
-	if err := a.Open(t.Context(), ab, common.Address{}); err != nil {
-		t.Fatal("setup: ", err)
+	if err := a.Open(c.Context(), ab, common.Address{}); err != nil {
+		c.Fatal("setup: ", err)
 	}
 	at := statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash([]string{"C"}).Bytes()), c.commit(c.all()...))
 	cheat.Store.Db.Set(at, origin.Bytes(), nil)
@@ -45,7 +35,24 @@ func TestChainIDOfACheckpointWaitsForAnEarlierClaim(t *testing.T) {
 		c.signedHandover()
 		c.takeAway("C")
 	})
+}
 
+// D forges a change without tags that gives the id of a kept claim to A and D, between their opening and their checkpoint.
+func TestChainIDOfACheckpointWaitsForAnEarlierClaim(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, allParties...), 0)
+	a := c.nodes["A"]
+	origin := wire.PartiesHash([]string{"C", "D"})
+	c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	forged := c.claimChainID([]string{"C", "D"})
+	for _, party := range abc {
+		c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+	}
+	if err := c.nodes["D"].Open(t.Context(), ad, common.Address{}); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	c.keepClaim(origin)
 	forged()
 	c.Lock() // D's node takes the same forged payloads
 	for name, payload := range c.managers["A"].payloads {
@@ -109,4 +116,98 @@ func TestChainIDWaitsForAClaimWhoseTextIsLost(t *testing.T) {
 	c.until("the group is final", func() bool { return a.Ledger.Registry.Standing(wire.PartiesHash(abd)).IsFinal() })
 	c.commit(c.all()...)
 	c.wantChainIDWaits("B", abd)
+}
+
+// D forges a change without tags that gives the id of a kept claim to A and D, who get no checkpoint. A's removal of D must not take
+// that id to A's own final group.
+func TestClaimedChainIDDoesNotMoveFromAGroupWithoutACheckpoint(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, allParties...), 0)
+	forged := c.claimChainID([]string{"C", "D"})
+	for _, party := range abc {
+		c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+	}
+	c.keepClaim(wire.PartiesHash([]string{"C", "D"}))
+	forged()
+	c.takeAway("D")
+	c.edit("D", hasLeft, c.all()...)
+	if _, err := c.nodes["A"].PlanChange(t.Context(), removing("D", common.Address{9})); !strings.Contains(fmt.Sprint(err), "--new-chain-id") {
+		t.Error("A would propose to move the id: ", err)
+	}
+}
+
+// A and B have got their chain id under an earlier release, and are final. A is restored without the state of that checkpoint while B
+// is away. D, which was never a party, offers A a real contract with that id.
+func TestNoChainIDIsGivenWhileACheckpointIsMissing(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, allParties...), 0)
+	a, d := c.nodes["A"], c.nodes["D"]
+	_, contract := c.private(c.nodes["B"], 0, nil, box, "B")
+	c.commit(c.all()...)
+	c.change(map[string]*Node{"A": a, "B": c.nodes["B"]}, "B", adding("A", contract))
+	for _, party := range allParties {
+		c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+	}
+	c.upgradeUntilFinal(ab...)
+	group := c.groupAt(a, ab)
+	origin := wire.PartiesHash([]string{"B"})
+	if group.ChainID.Cmp(statedb.Lineage{Origin: origin}.ChainID(a.ChainConfig().ChainID)) != 0 {
+		t.Fatal("setup: the chain id has not moved")
+	}
+	_, offered := c.private(d, 0, nil, box)
+	for _, parties := range [][]string{{"A"}, ad} {
+		if err := a.Open(t.Context(), parties, common.Address{}); err != nil {
+			t.Fatal("setup: ", err)
+		}
+	}
+	c.claimOnD(origin)
+
+	c.takeAway("B")
+	c.Lock()
+	lost := maps.Clone(c.managers["A"].payloads)
+	clear(c.managers["A"].payloads)
+	c.Unlock()
+	a = c.rebuild("A")
+	c.commit(c.all()...)
+	if !a.CurrentHolds()[wire.PartiesHash(ab)].HoldsPast {
+		t.Fatal("setup: A does not wait for the checkpoint")
+	}
+	opening := d.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: d.Block()}, []string{"A", "C", "D"}, nil)
+	asks := func(m *wire.Motion) error {
+		d.NameBlock(t.Context(), m)
+		_, err := d.Ask(t.Context(), "A", changes.ConsentMessage{ID: fmt.Sprint(m.Decision.Kind), Content: m.Decision.Encode(), Parties: m.Parties})
+		return err
+	}
+	if asks(opening) == nil {
+		t.Error("A has signed an opening")
+	}
+	change, _ := c.propose(d, withChainID(replacing("D", "A", offered)))
+	c.commit(a, d)
+	c.vote(a, 0, change, statedb.ExtensionVote(true))
+	c.commit(a, d)
+	p := a.ProposalAt(&change)
+	claim := d.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: d.Block(), Proposal: change, Change: p.ID(change)}, ad, nil)
+	claim.SetFlag(wire.FlagBefore, p.Before)
+	claim.SetFlag(wire.FlagAfter, p.After())
+	claim.Decision.Attachment, _ = statedb.Attach(t.Context(), d.Manager, ad, p.Encode())
+	if asks(claim) == nil {
+		t.Error("A has signed the claim")
+	}
+
+	c.startWith("B", c.stores["B"])
+	c.edit("A", func(m *fakeManager) {
+		for name, payload := range lost {
+			m.take([]byte(name), payload)
+		}
+	})
+	c.untilFree(c.all()...)
+	signed, hash := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
+	c.relay(c.nodes["B"], signed, ab)
+	block := c.commit(c.all()...)
+	if g, err := a.GroupWithChainID(t.Context(), group.ChainID.Uint64(), block); err != nil || !slices.Equal(g.Parties, ab) {
+		t.Errorf("on A, the URL of A and B leads to %+v, %v", g, err)
+	}
+	if atA, atB := c.receiptText("A", group.Path(), hash), c.receiptText("B", group.Path(), hash); atA != atB {
+		t.Errorf("B serves the receipt %q, and A %q", atB, atA)
+	}
 }

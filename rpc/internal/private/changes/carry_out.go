@@ -136,7 +136,7 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 		return nil
 	}
 	if !wire.Overlaps(identity.Keys, p.Before) { // a present party knows that the id is the group's
-		if err := k.checkNotLeftBehind(p.Group); err != nil { // before the groups, as such a move may run meanwhile
+		if err := k.checkNotPromised(p.Group); err != nil { // before the groups, as such a move may run meanwhile
 			return err
 		}
 	}
@@ -151,14 +151,14 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	})
 }
 
-// checkNotLeftBehind refuses the claim of a chain id that another change will give to its former parties.
-func (k *Keeper) checkNotLeftBehind(origin common.Hash) error {
+// checkNotPromised refuses the claim of a chain id that another change will give to its former parties, or a checkpoint may.
+func (k *Keeper) checkNotPromised(origin common.Hash) error {
 	own := k.manager.LastIdentity().Keys
 	now, release := k.Inspect()
 	defer release()
 	promises, promiseErr := now.Promises(own, origin)
 	isOnChain, err := k.Registry.MayStillLeaveBehind(now.State, own, origin)
-	if err = cmp.Or(promiseErr, err); err == nil && (isOnChain || slices.ContainsFunc(promises, func(p ledger.Promise) bool { return p.IsLeftBehind })) {
+	if err = cmp.Or(promiseErr, err, now.CheckKnowsChainIDs()); err == nil && (isOnChain || slices.ContainsFunc(promises, func(p ledger.Promise) bool { return p.IsLeftBehind })) {
 		return localError{errors.New("the change claims a chain id that another change or a notice leaves behind: let that end first, " +
 			"or propose this one again with --new-chain-id")}
 	}

@@ -3,6 +3,7 @@ package ledger
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -65,10 +66,24 @@ func (i inspection) CheckMayMove(p *wire.Proposal) error {
 	g, groupErr := i.State.Group(wire.PartiesHash(p.Before))
 	claim, claimErr := i.Changing.claimOf(&i.of.Registry, i.State, p.Before)
 	hasLost, err := i.of.Registry.HasLost(i.State, g)
-	if g == statedb.GroupBefore(p) && (hasLost || claim.At != 0) { // otherwise the change is void
+	// The URL of a group that is not final waits for no claim, as it has no promise. But that of the new parties would have one.
+	isClaimed := !i.of.Registry.Standing(g.Parties).IsFinal() && slices.ContainsFunc(i.Changing, func(change FirstWait) bool {
+		return !change.IsNotice() && !change.Concerns(p.Before) && i.of.Registry.MayBring(change.Waiting, g.Origin)
+	})
+	if g == statedb.GroupBefore(p) && (hasLost || claim.At != 0 || isClaimed) { // otherwise the change is void
 		return errors.New("another change has claimed the group's chain id, so it cannot move: propose this one with --new-chain-id")
 	}
 	return cmp.Or(groupErr, claimErr, err)
+}
+
+// CheckKnowsChainIDs fails while a checkpoint has not run. Its group may have any chain id, which no other group must get meanwhile.
+func (i inspection) CheckKnowsChainIDs() error {
+	for group, h := range i.Holds {
+		if g := i.of.Registry.Standing(group); h.HoldsPast || g.IsFinal() && h.At.Block() <= g.Cutoff {
+			return fmt.Errorf("%w, as it lacks the past of a group, and so its chain id", statedb.ErrBehind)
+		}
+	}
+	return nil
 }
 
 // A Promise is an approved change with tags that has not run, and would give a chain id to a group of this node. Any of its parties can
