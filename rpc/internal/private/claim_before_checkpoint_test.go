@@ -211,3 +211,54 @@ func TestNoChainIDIsGivenWhileACheckpointIsMissing(t *testing.T) {
 		t.Errorf("B serves the receipt %q, and A %q", atB, atA)
 	}
 }
+
+// D opens a group with A as if it had a past, and sends tagged messages before the checkpoint. A is restored, and D gives it the
+// checkpoint's state and every second message. A then knows that group's chain id, and need not wait for it elsewhere.
+func TestHoldBeforeACheckpointBlocksNoOtherOpening(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "C", "D").upgrade(), 0)
+	a, d, group := c.nodes["A"], c.nodes["D"], wire.PartiesHash(ad)
+	c.commit(c.all()...)
+	m := d.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: c.commit(c.all()...)}, ad, nil)
+	d.NameBlock(t.Context(), m)
+	if _, err := d.Ask(t.Context(), "A", changes.ConsentMessage{ID: "1", Content: m.Decision.Encode(), Parties: ad}); err != nil {
+		t.Fatal("setup: ", err)
+	}
+	c.takeAway("D")
+	c.signedBy(m, "A", "D")
+	c.commit(a)
+	var lost []string
+	for i := range 2 {
+		tx := wire.Transaction{Version: wire.Version4, From: c.account(1), To: &common.Address{1}, Data: []byte{byte(i)}, Message: true, Parties: ad}
+		text, _ := tx.Encode()
+		hash, err := d.Manager.Send(t.Context(), text, "D", []string{"A"}, true)
+		if err != nil {
+			t.Fatal("setup: ", err)
+		}
+		c.public(1, &wire.MarkerAddress, a.Ledger.Registry.Standing(group).Key.Tagged(hash, wire.MarkerInput(hash, tx.From, c.nonces[tx.From])))
+		if i%2 == 0 {
+			lost = append(lost, string(hash))
+		}
+	}
+	block := c.commit(a)
+	c.startWith("D", c.stores["D"])
+	c.backUp("A") // the restart ends the wait for D
+	c.until("the group is final", func() bool { return c.nodes["A"].Ledger.Registry.Standing(group).IsFinal() })
+	c.commit(c.all()...)
+	c.takeAway("D")
+	c.Lock()
+	for _, name := range lost {
+		delete(c.managers["A"].payloads, name)
+		delete(c.managers["D"].payloads, name)
+	}
+	c.Unlock()
+	a = c.rebuild("A")
+	c.commit(c.all()...)
+	hasList, _ := a.Store.HasList(group)
+	if h := a.CurrentHolds()[group]; h.At.Block() != block || !hasList || a.Ledger.Registry.Standing(group).Cutoff < block {
+		t.Fatalf("setup: %+v, %v", h, hasList)
+	}
+	if err := c.nodes["C"].Open(t.Context(), ac, common.Address{}); err != nil {
+		t.Error("A and C cannot open their group: ", err)
+	}
+}

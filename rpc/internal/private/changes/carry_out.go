@@ -158,7 +158,7 @@ func (k *Keeper) checkNotPromised(origin common.Hash) error {
 	defer release()
 	promises, promiseErr := now.Promises(own, origin)
 	isOnChain, err := k.Registry.MayStillLeaveBehind(now.State, own, origin)
-	if err = cmp.Or(promiseErr, err, now.CheckKnowsChainIDs()); err == nil && (isOnChain || slices.ContainsFunc(promises, func(p ledger.Promise) bool { return p.IsLeftBehind })) {
+	if err = cmp.Or(promiseErr, err, now.CheckCheckpoints(origin)); err == nil && (isOnChain || slices.ContainsFunc(promises, func(p ledger.Promise) bool { return p.IsLeftBehind })) {
 		return localError{errors.New("the change claims a chain id that another change or a notice leaves behind: let that end first, " +
 			"or propose this one again with --new-chain-id")}
 	}

@@ -169,7 +169,7 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 			return fmt.Errorf("a change of other parties on this node claims the chain id %v, and has to end first", chainID)
 		}
 	}
-	return cmp.Or(err, promiseErr, now.CheckKnowsChainIDs(), c.Registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {
+	return cmp.Or(err, promiseErr, now.CheckCheckpoints(own.Origin), c.Registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {
 		if g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
 			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
 				"remove it from that group's contracts with --new-chain-id", chainID)

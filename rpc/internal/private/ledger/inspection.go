@@ -76,11 +76,14 @@ func (i inspection) CheckMayMove(p *wire.Proposal) error {
 	return cmp.Or(groupErr, claimErr, err)
 }
 
-// CheckKnowsChainIDs fails while a checkpoint has not run. Its group may have any chain id, which no other group must get meanwhile.
-func (i inspection) CheckKnowsChainIDs() error {
+// CheckCheckpoints fails while a checkpoint that has not run may give its group an origin's chain id, which no other must get meanwhile.
+func (i inspection) CheckCheckpoints(origin common.Hash) error {
 	for group, h := range i.Holds {
-		if g := i.of.Registry.Standing(group); h.HoldsPast || g.IsFinal() && h.At.Block() <= g.Cutoff {
-			return fmt.Errorf("%w, as it lacks the past of a group, and so its chain id", statedb.ErrBehind)
+		if g := i.of.Registry.Standing(group); !h.HoldsPast && (!g.IsFinal() || h.At.Block() > g.Cutoff) {
+			continue
+		}
+		if fixed, err := i.of.Store.ListedOrigin(group); err != nil || fixed == (common.Hash{}) || i.of.Registry.IsSameChain(fixed, origin) {
+			return cmp.Or(err, fmt.Errorf("%w, as it lacks the past of a group that may have this chain id", statedb.ErrBehind))
 		}
 	}
 	return nil

@@ -62,7 +62,8 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 			return x.undoFor(d, content.Block)
 		}
 		first, err := x.FirstUntaggedUse(d.Motion.Parties, content.Block)
-		return errors.Join(err, x.Store.SaveList(&statedb.MarkerList{Group: group, Block: content.Block, Markers: own.Markers}), x.undoFor(d, first))
+		list := &statedb.MarkerList{Group: group, Block: content.Block, Markers: own.Markers, Origin: own.Origin}
+		return errors.Join(err, x.Store.SaveList(list), x.undoFor(d, first))
 	case content.Kind == wire.VoidVote && d.IsOwn() && content.Span.First != 0 && !x.Registry.IsRepeated(d):
 		if hasRun, err := x.hasRunDespite(d); !hasRun || err != nil {
 			return err

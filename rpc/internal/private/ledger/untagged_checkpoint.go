@@ -84,7 +84,7 @@ func (r *blockRun) runCheckpoint(d *wire.Decided) error {
 		return err
 	}
 	if !hasList && missing == nil {
-		r.List = &statedb.MarkerList{Group: group, Block: r.block.Number(), Markers: received.Markers}
+		r.List = &statedb.MarkerList{Group: group, Block: r.block.Number(), Markers: received.Markers, Origin: received.Origin}
 		return nil
 	}
 	step := statedb.Waiting{

@@ -37,7 +37,7 @@ const (
 	WaitingKey  = 'j' // hash of parties, or zero for a change of parties, position: Waiting
 	PromiseKey  = 'o' // hash of parties: Promise; only version 4 kept it here, and not in the journal
 	UntaggedKey = 'q' // hash of parties, position: hash of a marker without a tag that has run
-	ListedKey   = 'y' // position in a checkpoint's list, or hash of parties once their list is stored: hash of the parties
+	ListedKey   = 'y' // position in a checkpoint's list, or hash of parties once their list is stored: hash of the parties; see SaveList
 	IncidentKey = 'i' // kind and sender: Incident
 
 	IndexedKey       = 'I' // last block in the index of logs

@@ -15,6 +15,7 @@ type MarkerList struct {
 	Group   common.Hash
 	Block   uint64 // of the checkpoint
 	Markers []wire.Position
+	Origin  common.Hash // of the group at the checkpoint
 }
 
 func (s *Store) SaveList(list *MarkerList) error {
@@ -24,13 +25,19 @@ func (s *Store) SaveList(list *MarkerList) error {
 		batch.Set(Key(ListedKey, at.Bytes()), list.Group[:], nil)
 		batch.Set(Key(RelevantKey, wire.Number(at.Block())), nil, nil)
 	}
-	batch.Set(Key(ListedKey, list.Group[:]), list.Group[:], nil)
+	batch.Set(Key(ListedKey, list.Group[:]), append(list.Group.Bytes(), list.Origin[:]...), nil)
 	return batch.Commit(pebble.Sync)
 }
 
 func (s *Store) HasList(group common.Hash) (bool, error) {
 	value, err := Read(s.Db, Key(ListedKey, group[:]))
 	return value != nil, err
+}
+
+// ListedOrigin returns the origin that a group's checkpoint fixes. It is zero without the list, or if an earlier release has stored that.
+func (s *Store) ListedOrigin(group common.Hash) (common.Hash, error) {
+	value, err := Read(s.Db, Key(ListedKey, group[:]))
+	return common.BytesToHash(value[min(len(value), common.HashLength):]), err
 }
 
 // The store lists the markers without tags that have run, by group, as a checkpoint needs them. Undoing a block leaves its
