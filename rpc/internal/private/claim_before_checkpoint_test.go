@@ -71,7 +71,8 @@ func TestChainIDOfACheckpointWaitsForAnEarlierClaim(t *testing.T) {
 }
 
 // All nodes take only tags. D keeps back the handover of a real contract to A, with the chain id of A, B and D. A is then restored from
-// a backup without the change's payloads, which D withholds. D opens the group of A, B and D as one with a past.
+// a backup without the change's payloads, which D withholds. A refuses to open that group. If it has signed the
+// opening of a group with a past all the same, the id must wait.
 func TestChainIDWaitsForAClaimWhoseTextIsLost(t *testing.T) {
 	t.Parallel()
 	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
@@ -107,10 +108,9 @@ func TestChainIDWaitsForAClaimWhoseTextIsLost(t *testing.T) {
 	a, d = c.nodes["A"], c.nodes["D"]
 	opening := d.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: d.Block()}, abd, nil)
 	d.NameBlock(t.Context(), opening)
-	for _, party := range ab {
-		if _, err := d.Ask(t.Context(), party, changes.ConsentMessage{ID: party, Content: opening.Decision.Encode(), Parties: abd}); err != nil {
-			t.Fatal("setup: ", err)
-		}
+	_, err := d.Ask(t.Context(), "A", changes.ConsentMessage{ID: "1", Content: opening.Decision.Encode(), Parties: abd})
+	if !strings.Contains(fmt.Sprint(err), "has to end first") {
+		t.Error("A does not refuse the opening: ", err)
 	}
 	c.signedBy(opening, abd...)
 	c.until("the group is final", func() bool { return a.Ledger.Registry.Standing(wire.PartiesHash(abd)).IsFinal() })

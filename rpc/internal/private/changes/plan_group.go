@@ -159,6 +159,10 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 		return cmp.Or(err, lostErr)
 	}
 	chainID := own.ChainID(c.chain.ChainConfig().ChainID)
+	errClaimed := fmt.Errorf("a change of other parties on this node claims the chain id %v or may do so, and has to end first", chainID)
+	if now.MayBringElsewhere(own.Origin, parties) { // a restored node may have only its record
+		return cmp.Or(err, errClaimed)
+	}
 	promises, promiseErr := now.Promises(identity.Keys, own.Origin)
 	for _, p := range promises {
 		if err != nil || p.Concerns(parties) {
@@ -166,7 +170,7 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 		}
 		change, stateErr := now.ChangeState(p.Address, identity) // a denial ends the claim, so that the group can open
 		if err = stateErr; change == ledger.ChangeApproved {
-			return fmt.Errorf("a change of other parties on this node claims the chain id %v, and has to end first", chainID)
+			return errClaimed
 		}
 	}
 	return cmp.Or(err, promiseErr, now.CheckCheckpoints(own.Origin), c.Registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {

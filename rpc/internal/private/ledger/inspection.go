@@ -67,13 +67,18 @@ func (i inspection) CheckMayMove(p *wire.Proposal) error {
 	claim, claimErr := i.Changing.claimOf(&i.of.Registry, i.State, p.Before)
 	hasLost, err := i.of.Registry.HasLost(i.State, g)
 	// The URL of a group that is not final waits for no claim, as it has no promise. But that of the new parties would have one.
-	isClaimed := !i.of.Registry.Standing(g.Parties).IsFinal() && slices.ContainsFunc(i.Changing, func(change FirstWait) bool {
-		return !change.IsNotice() && !change.Concerns(p.Before) && i.of.Registry.MayBring(change.Waiting, g.Origin)
-	})
+	isClaimed := !i.of.Registry.Standing(g.Parties).IsFinal() && i.MayBringElsewhere(g.Origin, p.Before)
 	if g == statedb.GroupBefore(p) && (hasLost || claim.At != 0 || isClaimed) { // otherwise the change is void
 		return errors.New("another change has claimed the group's chain id, so it cannot move: propose this one with --new-chain-id")
 	}
 	return cmp.Or(groupErr, claimErr, err)
+}
+
+// MayBringElsewhere reports whether a change that waits may give an origin's chain id to a group of this node without some parties' say.
+func (i inspection) MayBringElsewhere(origin common.Hash, parties []string) bool {
+	return slices.ContainsFunc(i.Changing, func(change FirstWait) bool {
+		return !change.IsNotice() && !change.Concerns(parties) && i.of.Registry.MayBring(change.Waiting, origin)
+	})
 }
 
 // CheckCheckpoints fails while a checkpoint that has not run may give its group an origin's chain id, which no other must get meanwhile.
