@@ -151,20 +151,6 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	})
 }
 
-// checkNotPromised refuses the claim of a chain id that another change will give to its former parties, or a checkpoint may.
-func (k *Keeper) checkNotPromised(origin common.Hash) error {
-	own := k.manager.LastIdentity().Keys
-	now, release := k.Inspect()
-	defer release()
-	promises, promiseErr := now.Promises(own, origin)
-	isOnChain, err := k.Registry.MayStillLeaveBehind(now.State, own, origin)
-	if err = cmp.Or(promiseErr, err, now.CheckCheckpoints(origin)); err == nil && (isOnChain || slices.ContainsFunc(promises, func(p ledger.Promise) bool { return p.IsLeftBehind })) {
-		return localError{errors.New("the change claims a chain id that another change or a notice leaves behind: let that end first, " +
-			"or propose this one again with --new-chain-id")}
-	}
-	return err
-}
-
 // checkNoneComing lets the handovers of one address or chain id take turns, in the order of their changes. A party can keep this
 // node's signature back, and would otherwise replace what the other handover has brought meanwhile.
 func (k *Keeper) checkNoneComing(change statedb.DecidedChange, p *wire.Proposal) error {
@@ -177,38 +163,6 @@ func (k *Keeper) checkNoneComing(change statedb.DecidedChange, p *wire.Proposal)
 		return fmt.Errorf("%w, as an earlier change may bring one of the contracts, or their chain id", statedb.ErrBehind)
 	}
 	return nil
-}
-
-// checkNoCollision refuses a change that would take the addresses of another group's future contracts, by its range of nonces, or
-// leave that group's chain id behind. A handover does not repeat this check, as any member could then block it by opening a group.
-func (k *Keeper) checkNoCollision(p *wire.Proposal, address common.Address) error {
-	identity, network := k.manager.LastIdentity(), k.chain.ChainConfig().ChainID
-	if !p.MovesGroup() {
-		return nil
-	}
-	left := statedb.GroupLeftBehind(p, address)
-	now, release := k.Inspect()
-	promises, err := now.Promises(identity.Keys, left.Origin)
-	release()
-	for _, other := range promises {
-		if other.Address != address && wire.Overlaps(identity.Keys, p.Before) {
-			return fmt.Errorf("the approved change %v claims the chain id that this one leaves behind: propose it again", other.Address)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	state, done := k.LatestState()
-	defer done()
-	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), left.FirstNonce(network)}
-	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		collides := slices.Contains(taken, g.FirstNonce(network)) || k.Registry.IsSameChain(g.Origin, left.Origin)
-		if collides && g.Origin != p.Group && !p.Concerns(parties) && !k.Changes.isSuperseded(parties, p) {
-			return fmt.Errorf("the change would share its nonces or a chain id with %s: propose it again with --new-chain-id",
-				tm.JoinWithAnd(parties))
-		}
-		return nil
-	})
 }
 
 // awaitsSnapshot reports whether a member still needs the state of a change's contracts.

@@ -11,7 +11,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 
-	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
@@ -104,98 +103,6 @@ func (c *Changes) planGroup(ctx context.Context, p *wire.Proposal, keepChainID *
 		p.Group = g.Origin
 	}
 	return cmp.Or(err, lostErr)
-}
-
-// checkOwnsChainID lets a present party refuse to move a chain id that is not surely its group's.
-func (c *Changes) checkOwnsChainID(identity *tm.Identity, p *wire.Proposal) error {
-	if !p.MovesGroup() || !wire.Overlaps(identity.Keys, p.Before) {
-		return nil
-	}
-	now, done := c.Inspect()
-	defer done()
-	return now.CheckMayMove(p)
-}
-
-// checkMove refuses to approve the move of a group if this node knows better than its proposer.
-func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
-	if !p.MovesGroup() {
-		return nil
-	} else if _, err := c.chain.RequireConfig(); err != nil {
-		return err
-	} else if err := c.checkOwnsChainID(identity, p); err != nil || !wire.Overlaps(identity.Keys, p.After()) {
-		return err
-	}
-	isRenewal := p.SuccessorOf(p.Proposer) != "" && !identity.IsMember(p.Proposer) // its node stays, with a new key
-	if p.Proposer != "" && !slices.Contains(p.After(), p.Proposer) && !isRenewal {
-		a, err := c.affectedBy(p)
-		if err != nil {
-			return err
-		}
-		if len(a.resident) > 0 {
-			return fmt.Errorf("%s would get another chain id, which the proposer could not know: decline the change, and "+
-				"have it proposed again with --new-chain-id", listContracts(a.resident))
-		}
-	}
-	// A new party cannot check the origin, but it can tell if that belongs to one of its own groups.
-	state, done := c.LatestState()
-	defer done()
-	return c.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
-		if g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
-			return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(parties))
-		}
-		return nil
-	})
-}
-
-// checkUnclaimed refuses to open a group whose chain id a dishonest member has given to other parties, with a change that this node
-// has approved and could not check. The two groups would create their contracts at the same addresses. The errors go to the node
-// that asks, so they name no other group.
-func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error {
-	now, done := c.Inspect()
-	defer done()
-	own, err := now.State.Group(wire.PartiesHash(parties))
-	// A forged change can give honest parties the id of a final group. They must still open, or no cheat could be removed in their favour.
-	if hasLost, lostErr := c.Registry.HasLost(now.State, own); hasLost && own.Origin != own.Parties || lostErr != nil {
-		return cmp.Or(err, lostErr)
-	}
-	chainID := own.ChainID(c.chain.ChainConfig().ChainID)
-	errClaimed := fmt.Errorf("a change of other parties on this node claims the chain id %v or may do so, and has to end first", chainID)
-	if now.MayBringElsewhere(own.Origin, parties) { // a restored node may have only its record
-		return cmp.Or(err, errClaimed)
-	}
-	promises, promiseErr := now.Promises(identity.Keys, own.Origin)
-	for _, p := range promises {
-		if err != nil || p.Concerns(parties) {
-			continue
-		}
-		change, stateErr := now.ChangeState(p.Address, identity) // a denial ends the claim, so that the group can open
-		if err = stateErr; change == ledger.ChangeApproved {
-			return errClaimed
-		}
-	}
-	return cmp.Or(err, promiseErr, now.CheckCheckpoints(own.Origin), c.Registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {
-		if g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
-			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
-				"remove it from that group's contracts with --new-chain-id", chainID)
-		}
-		return nil
-	}))
-}
-
-// isSuperseded reports whether this node's copy of a group may be outdated, so that a change can bring its chain id back. That is so if
-// the group may have removed this node, and has no contracts or one of the change's.
-func (c *Changes) isSuperseded(parties []string, p *wire.Proposal) bool {
-	isOfGroup := func(contract common.Address) bool {
-		present, _ := c.Contract(contract)
-		return slices.Equal(present, parties)
-	}
-	return c.MayHaveMissedRemoval(c.manager.LastIdentity(), parties) && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
-}
-
-// isAbandoned reports whether a group may have got its chain id by a false claim, and is of no use any more. It then need not keep
-// that id from others.
-func isAbandoned(identity *tm.Identity, g statedb.Lineage, parties []string, contracts int) bool {
-	return g.Origin != g.Parties && contracts == 0 && len(identity.Departed(parties)) > 0
 }
 
 // GroupAfter describes the effect of an open proposal on chain ids, for the contracts as they are now.

@@ -40,16 +40,6 @@ func (all waitingChanges) HaveBefore(at wire.Position, p *wire.Proposal) bool {
 	})
 }
 
-// claimOf returns the change that may take the chain id of some parties after a state. Its At is zero if there is none.
-func (all waitingChanges) claimOf(r *statedb.Registry, state *statedb.State, parties []string) (FirstWait, error) {
-	for _, change := range all {
-		if mayTake, err := r.MayTakeChainID(state, change.Waiting, wire.PartiesHash(parties)); mayTake || err != nil {
-			return change, err
-		}
-	}
-	return FirstWait{}, nil
-}
-
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.
 func (l *Ledger) changeOf(a common.Address, block uint64) (FirstWait, bool) {
 	for _, change := range l.changing {
