@@ -22,19 +22,10 @@ func (c *consortium) keepClaim(origin common.Hash) {
 	if err := a.Open(c.Context(), ab, common.Address{}); err != nil {
 		c.Fatal("setup: ", err)
 	}
-	at := statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash([]string{"C"}).Bytes()), c.commit(c.all()...))
-	cheat.Store.Db.Set(at, origin.Bytes(), nil)
-	c.commit(c.all()...)
+	c.claimOn("C", origin)
 	request := withChainID(replacing("C", "A", contract))
 	request.Add = []string{"B"}
-	var change []byte
-	c.delaying(func() { change = c.keptRecord("C", request) })
-	c.delaying(func() {
-		c.public(1, &wire.MarkerAddress, change)
-		c.commit(c.all()...)
-		c.signedHandover()
-		c.takeAway("C")
-	})
+	c.keepHandover("C", request)
 }
 
 // D forges a change without tags that gives the id of a kept claim to A and D, between their opening and their checkpoint.
@@ -82,18 +73,11 @@ func TestChainIDWaitsForAClaimWhoseTextIsLost(t *testing.T) {
 	if err := a.Open(t.Context(), []string{"A"}, common.Address{}); err != nil {
 		t.Fatal("setup: ", err)
 	}
-	c.claimOnD(wire.PartiesHash(abd))
+	c.claimOn("D", wire.PartiesHash(abd))
 	c.Lock()
 	backup := maps.Clone(c.managers["A"].payloads)
 	c.Unlock()
-	var change []byte
-	c.delaying(func() { change = c.keptRecord("D", withChainID(replacing("D", "A", contract))) })
-	c.delaying(func() {
-		c.public(1, &wire.MarkerAddress, change)
-		c.commit(c.all()...)
-		c.signedHandover()
-		c.takeAway("D")
-	})
+	c.keepHandover("D", withChainID(replacing("D", "A", contract)))
 	c.Lock()
 	for name := range c.managers["A"].payloads {
 		if backup[name] == nil {
@@ -160,7 +144,7 @@ func TestNoChainIDIsGivenWhileACheckpointIsMissing(t *testing.T) {
 			t.Fatal("setup: ", err)
 		}
 	}
-	c.claimOnD(origin)
+	c.claimOn("D", origin)
 
 	c.takeAway("B")
 	c.Lock()

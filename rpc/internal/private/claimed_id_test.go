@@ -179,21 +179,7 @@ func TestFormerPartyPausesNoGroupThatGetsItsOldChainID(t *testing.T) {
 	_, moving := c.private(a, 0, nil, box, "D")
 	_, staying := c.private(a, 0, nil, box, "D")
 	c.private(a, 0, nil, box, "B")
-	for party, x := range c.nodes {
-		if err := x.Open(t.Context(), []string{party}, common.Address{}); err != nil {
-			t.Fatal("setup: ", err)
-		}
-	}
-	c.commit(c.all()...)
-	var kept, first []byte
-	c.delaying(func() {
-		kept = c.keptRecord("A", withChainID(removing("A", staying)))
-		first = c.keptRecord("A", withChainID(removing("D", moving)))
-		c.takeAway("D")
-	})
-	c.public(1, &wire.MarkerAddress, first)
-	c.commit(c.all()...)
-	c.backUp("A")
+	kept := c.overtakeMove(moving, staying)
 	c.change(c.nodes, "A", withChainID(replacing("A", "B", moving)))
 
 	c.nodes["D"] = d // for its secret
@@ -209,4 +195,24 @@ func TestFormerPartyPausesNoGroupThatGetsItsOldChainID(t *testing.T) {
 	c.commit(c.all()...)
 	c.untilState(c.nodes["B"], back, ledger.ChangeDone)
 	c.untilState(a, back, ledger.ChangeDone)
+}
+
+// overtakeMove has the chain id of A and D go to A with one contract, and returns the record of a move of another, which D has kept.
+func (c *consortium) overtakeMove(moving, staying common.Address) []byte {
+	for party, x := range c.nodes {
+		if err := x.Open(c.Context(), []string{party}, common.Address{}); err != nil {
+			c.Fatal("setup: ", err)
+		}
+	}
+	c.commit(c.all()...)
+	var kept, first []byte
+	c.delaying(func() {
+		kept = c.keptRecord("A", withChainID(removing("A", staying)))
+		first = c.keptRecord("A", withChainID(removing("D", moving)))
+		c.takeAway("D")
+	})
+	c.public(1, &wire.MarkerAddress, first)
+	c.commit(c.all()...)
+	c.backUp("A")
+	return kept
 }

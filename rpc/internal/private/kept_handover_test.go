@@ -33,10 +33,23 @@ func (c *consortium) signedHandover() (handover []byte) {
 	return handover
 }
 
-// claimOnD makes D's node believe that D's own group has an origin.
-func (c *consortium) claimOnD(origin common.Hash) {
-	at := statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash([]string{"D"}).Bytes()), c.commit(c.all()...))
-	c.nodes["D"].Store.Db.Set(at, origin.Bytes(), nil)
+// keepHandover has a cheat publish a change, keep its signed handover back, and go away. It returns the handover's record.
+func (c *consortium) keepHandover(cheat string, request wire.ChangeRequest) (handover []byte) {
+	var change []byte
+	c.delaying(func() { change = c.keptRecord(cheat, request) })
+	c.delaying(func() {
+		c.public(1, &wire.MarkerAddress, change)
+		c.commit(c.all()...)
+		handover = c.signedHandover()
+		c.takeAway(cheat)
+	})
+	return handover
+}
+
+// claimOn makes a cheat's node believe that its own group has an origin.
+func (c *consortium) claimOn(cheat string, origin common.Hash) {
+	at := statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash([]string{cheat}).Bytes()), c.commit(c.all()...))
+	c.nodes[cheat].Store.Db.Set(at, origin.Bytes(), nil)
 	c.commit(c.all()...)
 }
 
@@ -50,20 +63,13 @@ func keptHandover(t *testing.T) (*consortium, []byte) {
 	if err := a.Open(t.Context(), ab, common.Address{}); err != nil {
 		t.Fatal("setup: ", err)
 	}
-	c.claimOnD(wire.PartiesHash(ad))
+	c.claimOn("D", wire.PartiesHash(ad))
 	kept := d.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: d.Block()}, ad, nil)
 	d.NameBlock(t.Context(), kept)
 	c.commit(c.all()...)
 	request := withChainID(replacing("D", "A", contract))
 	request.Add = []string{"B"}
-	var change, handover []byte
-	c.delaying(func() { change = c.keptRecord("D", request) })
-	c.delaying(func() {
-		c.public(1, &wire.MarkerAddress, change)
-		c.commit(c.all()...)
-		handover = c.signedHandover()
-		c.takeAway("D")
-	})
+	handover := c.keepHandover("D", request)
 	c.signedBy(kept, "A", "D")
 	c.commit(a, b)
 
@@ -137,21 +143,7 @@ func TestFormerPartyPausesNoGroupThatOpensBesideItsRecord(t *testing.T) {
 	a, d := c.nodes["A"], c.nodes["D"]
 	_, moving := c.private(a, 0, nil, box, "D")
 	_, staying := c.private(a, 0, nil, box, "D")
-	for party, x := range c.nodes {
-		if err := x.Open(t.Context(), []string{party}, common.Address{}); err != nil {
-			t.Fatal("setup: ", err)
-		}
-	}
-	c.commit(c.all()...)
-	var kept, first []byte
-	c.delaying(func() {
-		kept = c.keptRecord("A", withChainID(removing("A", staying)))
-		first = c.keptRecord("A", withChainID(removing("D", moving)))
-		c.takeAway("D")
-	})
-	c.public(1, &wire.MarkerAddress, first)
-	c.commit(c.all()...)
-	c.backUp("A")
+	kept := c.overtakeMove(moving, staying)
 	a, b := c.nodes["A"], c.nodes["B"]
 
 	c.nodes["D"] = d // for its secret

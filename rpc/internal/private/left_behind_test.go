@@ -18,7 +18,7 @@ const claimsLeftBehind = "claims a chain id that another change or a notice leav
 
 // offerWithOrigin has D offer a real contract of its own to A and B, with any origin. Both approve.
 func (c *consortium) offerWithOrigin(offered common.Address, origin common.Hash) common.Address {
-	c.claimOnD(origin)
+	c.claimOn("D", origin)
 	request := withChainID(replacing("D", "A", offered))
 	request.Add = []string{"B"}
 	claim, _ := c.propose(c.nodes["D"], request)
@@ -138,7 +138,7 @@ func TestKeptHandoverTakesNoChainIDThatAMoveLeavesBehind(t *testing.T) {
 	}
 	c.commit(c.all()...)
 	move, _ := c.propose(a, withChainID(removing("B", moving))) // its address follows from its marker
-	c.claimOnD(statedb.GroupLeftBehind(&wire.Proposal{Before: ab}, move).Origin)
+	c.claimOn("D", statedb.GroupLeftBehind(&wire.Proposal{Before: ab}, move).Origin)
 	var handover []byte
 	c.delaying(func() {
 		c.public(1, &wire.MarkerAddress, c.keptRecord("D", withChainID(adding("A", offered))))

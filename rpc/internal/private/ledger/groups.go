@@ -74,6 +74,9 @@ func (r *Reader) GroupWithChainID(ctx context.Context, chainID, block uint64) (*
 
 // judgeClaims refuses if one of some changes may take the chain id of a group, also for the blocks that have run since.
 func (r *Reader) judgeClaims(changing waitingChanges, parties []string, block uint64) error {
+	if len(changing) == 0 {
+		return nil
+	}
 	state, done := r.LatestState()
 	defer done()
 	claim, err := changing.claimOf(&r.Registry, state, parties)
