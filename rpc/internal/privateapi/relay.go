@@ -21,6 +21,7 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -225,6 +226,9 @@ func (u *privateURL) relay(ctx context.Context, tx *types.Transaction) (marker c
 		return marker, err
 	} else {
 		defer s.sending.Unlock()
+		if err := statedb.CheckNonce(g.firstNonce, tx.Nonce()); err != nil {
+			return marker, refuse("%v", err)
+		}
 		alias.ChainID, alias.From, alias.Nonce = g.chainID.Uint64(), args.From, tx.Nonce()
 	}
 	if err := api.prepare(ctx, args); err != nil {

@@ -3,6 +3,7 @@ package statedb
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"maps"
 	"math/big"
 	"slices"
@@ -53,6 +54,16 @@ func (g Lineage) ChainID(network *big.Int) *big.Int {
 // FirstNonce returns the nonce of an account's first signed transaction. It is below 2^53, the limit of JavaScript's integers.
 func (g Lineage) FirstNonce(network *big.Int) uint64 {
 	return 1<<52 | binary.BigEndian.Uint64(g.seed(network)[8:])>>36<<24
+}
+
+// CheckNonce refuses a nonce outside the range that begins with a first one. A member that hands a group over can name any nonce as an
+// account's next. A public one would let a transaction run twice, and one of another group would take the addresses of its contracts.
+func CheckNonce(first, nonce uint64) error {
+	if nonce < first || nonce-first >= 1<<24 {
+		return fmt.Errorf("the account's next nonce, %d, is outside the group's range: use another account, or change the parties "+
+			"with --new-chain-id", nonce)
+	}
+	return nil
 }
 
 // noncePrefix returns the start of the keys of the group's nonces. It depends on the parties too, so that a change can never

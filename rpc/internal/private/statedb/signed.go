@@ -32,6 +32,8 @@ func (r *Results) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) 
 		}
 		if nonce != next {
 			return fmt.Errorf("the transaction has nonce %d, and the next nonce of %v is %d", nonce, sender, next), nil
+		} else if refusal := CheckNonce(g.FirstNonce(chainID), nonce); refusal != nil {
+			return refusal, nil
 		}
 		s.Changes[string(g.NonceKey(sender))] = wire.Number(next + 1)
 	}
