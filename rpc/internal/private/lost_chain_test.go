@@ -5,6 +5,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -268,5 +269,51 @@ func TestNodeSignsNoDecisionThatNamesTooOldABlock(t *testing.T) {
 	done()
 	if a.NameBlock(t.Context(), handover); c.signsForD(handover, "A") {
 		t.Error("A has signed a handover that names a block before its change")
+	}
+}
+
+// D gives up the secret, and the group gets its second. D then has A sign that opening again, with a block from before all that.
+// The network is restored to this block. D pauses the group and is expelled, and publishes the opening after A's vote.
+func TestKeptOpeningGivesAnExpelledPartyNoSecret(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, ad...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, d, group := c.nodes["A"], c.nodes["D"], wire.PartiesHash(ad)
+	_, contract := c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	saved := c.commit(c.all()...)
+
+	c.withheldWrite(contract)
+	c.commit(c.all()...)
+	at := a.CurrentHolds()[group].At
+	c.castByD(*d.NewMotion(wire.Decision{Kind: wire.VoidVote, Block: d.Block(), Span: wire.Span{First: at, Last: at}}, ad, []string{"A"}), 1)
+	c.commit(c.all()...)
+	c.deliver("D", "A")
+	c.untilFree(a)
+	if err := a.Open(t.Context(), ad, common.Address{}); err != nil || a.Ledger.Registry.Standing(group).Secrets != 2 {
+		t.Fatal("the scene is wrong:", err)
+	}
+	kept := d.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: saved, Number: 1}, ad, nil)
+	d.NameBlock(t.Context(), kept)
+	signatures, err := d.Ask(t.Context(), "A", changes.ConsentMessage{ID: "1", Content: kept.Decision.Encode(), Parties: ad})
+	if signatures["A"] == nil {
+		t.Fatal("the scene is wrong:", err)
+	}
+
+	c.goBack(saved)
+	a = c.nodes["A"]
+	c.holdByMarker(ad)
+	c.commit(c.all()...)
+	c.edit("D", hasLeft, a)
+	c.void(a)
+	c.untilFree(a)
+
+	c.wantNoAlarm(a)
+	c.signedBy(kept, ad...)
+	c.commit(c.all()...)
+	c.holdByMarker(ad) // with the latest secret that D's node has
+	c.commit(a)
+	if h, isHeld := a.CurrentHolds()[group]; isHeld {
+		t.Error("after the expulsion and the vote,", a.Agreement.Describe(h))
 	}
 }

@@ -103,7 +103,7 @@ func (k *Keeper) Open(ctx context.Context, parties []string, spared common.Addre
 	if g.IsOpen() {
 		return k.AwaitChain(ctx, isOpen)
 	}
-	opening := wire.Decision{Kind: wire.OpenNew, Block: max(head, g.Key.Closed), Number: uint64(g.Secrets)}
+	opening := wire.Decision{Kind: wire.OpenNew, Block: max(head, g.OpensFrom), Number: uint64(g.Secrets)}
 	// Earlier releases take even a proposal that nobody has approved for a past.
 	if first, err := k.FirstUntaggedUse(parties, 0); err != nil {
 		return err
@@ -143,9 +143,9 @@ func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 			return fmt.Errorf("%s is no member of the network", party)
 		}
 	}
-	if m.Decision.Block < g.Key.Closed { // the block that has ended the secret may still be running, and pause the group
+	if m.Decision.Block < g.OpensFrom { // the block that has ended the secret may still be running, and pause the group
 		return statedb.ErrBehind
-	} else if g.WasOpened() && k.CurrentHolds()[wire.PartiesHash(m.Parties)].At != 0 { // a cheat could keep the opening until after the vote
+	} else if g.WasOpened() && k.CurrentHolds()[wire.PartiesHash(m.Parties)].At != 0 { // the vote would give the secret up again
 		return fmt.Errorf("%w, as the group is paused", statedb.ErrBehind)
 	} else if g.WasOpened() {
 		return nil

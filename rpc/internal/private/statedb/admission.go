@@ -26,7 +26,11 @@ func (r *Registry) admits(d *wire.Decided) bool {
 	isByAll, change := d.IsUnanimous() && wire.IsSubset(d.Motion.Parties, d.Signers), r.changes[content.Change]
 	switch content.Kind {
 	case wire.OpenNew, wire.OpenAgain:
-		return isByAll && (g == nil && content.Number == 0 || g != nil && content.Kind == wire.OpenAgain && content.Number == uint64(len(g.keys)))
+		if g == nil {
+			return isByAll && content.Number == 0
+		}
+		isOutdated := content.Block < g.givenUpAt && content.Anchor() != (wire.Anchor{}) // earlier releases have counted those that name no hash
+		return isByAll && content.Kind == wire.OpenAgain && content.Number == uint64(len(g.keys)) && !isOutdated
 	case wire.Checkpoint:
 		return isByAll && g != nil && g.finalAt == 0 && content.Block >= g.keys[0].Opened
 	case wire.ApplyVote:

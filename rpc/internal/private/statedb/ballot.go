@@ -28,6 +28,9 @@ type voting struct {
 	voided  []voided                    // for this node
 	cast    []castVote
 	own     uint64 // number of this node's latest vote
+	// givenUpAt is the latest block in which a vote has ended without some parties. They know the secret of any opening that was signed
+	// before, and may have kept that back, so it counts no more.
+	givenUpAt uint64
 }
 
 // A Reach is the steps that a vote covers.
@@ -111,8 +114,8 @@ func (g *openedGroup) endOneVote(block uint64) bool {
 		if !wire.IsSubset(d.Motion.Voters(), approvers) {
 			continue
 		}
-		isSeenByAll := g.ended[subject] == nil || slices.Contains(g.parties, party)
-		if g.ended[subject] == nil { // otherwise a party that was not asked has joined, and gets the same result
+		isNew := g.ended[subject] == nil
+		if isNew { // otherwise a party that was not asked has joined, and gets the same result
 			g.ended[subject] = &endedVote{vote: &d.Motion, reaches: g.reachesOf(d, block)}
 		}
 		g.ended[subject].approvers = approvers
@@ -129,8 +132,10 @@ func (g *openedGroup) endOneVote(block uint64) bool {
 			delete(g.open, approver)
 		}
 		// A party that was not asked could hold the group again and again, so its secret must become worthless.
-		if len(d.Motion.Flagged(wire.FlagAbsent)) > 0 && isSeenByAll {
-			g.close(block)
+		if len(d.Motion.Flagged(wire.FlagAbsent)) > 0 && (isNew || slices.Contains(g.parties, party)) { // all nodes see these
+			if g.close(block); isNew {
+				g.givenUpAt = block
+			}
 		}
 		return true
 	}

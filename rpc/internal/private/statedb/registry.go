@@ -151,6 +151,7 @@ type standing struct {
 	Secrets            int
 	SignedAt, OpenedAt uint64
 	FinalAt, Cutoff    uint64
+	OpensFrom          uint64 // the first block that its next opening may name
 }
 
 func (s standing) WasOpened() bool { return s.Secrets > 0 }
@@ -173,7 +174,8 @@ func (r *Registry) Standing(group common.Hash) standing {
 	if g == nil {
 		return standing{}
 	}
-	return standing{g.parties, *g.keys[len(g.keys)-1], len(g.keys), g.signedAt, g.keys[0].Opened, g.finalAt, g.cutoff}
+	key := *g.keys[len(g.keys)-1]
+	return standing{g.parties, key, len(g.keys), g.signedAt, g.keys[0].Opened, g.finalAt, g.cutoff, max(key.Closed, g.givenUpAt)}
 }
 
 // KeyOf returns the key that has tagged some data. It first tries those of a likely group.
