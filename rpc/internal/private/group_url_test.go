@@ -253,3 +253,30 @@ func TestPausedChangeBlocksNoOldReadsOfOtherContracts(t *testing.T) {
 		t.Error(answer.Raw)
 	}
 }
+
+// Nobody cheats, and nobody leaves. A group's URL has served a log, and then a change brings the group another chain id.
+func TestGroupURLKeepsItsLogIndexesWhenItsChainIDIsGone(t *testing.T) {
+	t.Parallel()
+	c, contract, path, _ := groupWithALog(t, abc)
+	a := c.nodes["A"]
+	tx, _ := c.private(a, 0, &contract, []byte{1}, abc...)
+	block := c.commit(c.all()...)
+	questions := [][3]string{
+		{"eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx), "result.logs.0.logIndex"},
+		{"eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x%x","toBlock":"0x%x"}]`, contract, block, block), "result.0.logIndex"},
+	}
+	port := OpenPort(t, a, c.geth, path)
+	var first []string
+	for _, q := range questions {
+		first = append(first, port(q[0], q[1]).Get(q[2]).Str)
+	}
+	_, other := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", withChainID(adding("C", other)))
+	c.commit(c.all()...)
+	for i, q := range questions {
+		if now := port(q[0], q[1]).Get(q[2]).Str; first[i] == "" || now != first[i] {
+			t.Errorf("%s: logIndex was %q, and is %q", q[0], first[i], now)
+		}
+	}
+}

@@ -119,6 +119,10 @@ func (x *fakeExecutor) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	return statedb.GroupChain{ID: g.ChainID.Uint64()}, nil
 }
 
+func (x *fakeExecutor) PastChain(id uint64) (statedb.GroupChain, error) {
+	return statedb.GroupChain{ID: id}, nil
+}
+
 func (x *fakeExecutor) KnowsAllContracts() bool { return !x.syncing && x.Block() >= 9 }
 
 func (x *fakeExecutor) Block() uint64 {

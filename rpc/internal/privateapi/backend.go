@@ -54,6 +54,7 @@ type groupReader interface {
 	GroupFacts(parties []string) (contracts int, isFinal bool)
 	HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, error)
 	ChainOf(g *statedb.Group) (statedb.GroupChain, error)
+	PastChain(chainID uint64) (statedb.GroupChain, error)
 }
 
 // changer lists and changes parties; see [changes.Changes] and [changes.Keeper].

@@ -101,7 +101,8 @@ func (api *API) numberPublicLogs(ctx context.Context, logs []json.RawMessage) er
 	if _, err := api.gate.Enter(ctx, last, lists, api.Patience); err != nil {
 		return err
 	}
-	if chain, err := viewedChain(ctx); err != nil || !chain.IsOrdered(last) {
+	chain, err := viewedChain(ctx)
+	if err != nil || !slices.ContainsFunc(logs, func(log json.RawMessage) bool { return chain.IsOrdered(blockOf(log)) }) {
 		return err
 	}
 	view, err := u.enter(ctx, last, api.Patience)

@@ -42,9 +42,9 @@ func viewedChain(ctx context.Context) (statedb.GroupChain, error) {
 	if err == nil {
 		return u.api.ChainOf(g)
 	} else if u.listed == nil && ledger.ReasonOf(err) == "" { // a party that has left can still read the past
-		err = nil
+		return u.api.PastChain(u.groupID)
 	}
-	return statedb.GroupChain{ID: u.groupID}, err
+	return statedb.GroupChain{}, err
 }
 
 // registerView adds the methods that show the group's chain.

@@ -224,7 +224,29 @@ func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 		return statedb.GroupChain{}, err
 	}
 	tenures = tenures[max(0, slices.IndexFunc(tenures, func(t statedb.Tenure) bool { return t.Group == wire.PartiesHash(g.Parties) })):]
-	chain := statedb.GroupChain{ID: g.ChainID.Uint64()}
+	return r.chainIn(state, g.ChainID.Uint64(), tenures)
+}
+
+// PastChain returns the chain of an id that no group of this node has any more. Its old logs keep their indexes.
+func (r *Reader) PastChain(chainID uint64) (statedb.GroupChain, error) {
+	if _, err := r.chain.RequireConfig(); err != nil {
+		return statedb.GroupChain{}, err
+	}
+	state, done := r.LatestState()
+	defer done()
+	tenures, err := r.Registry.PastTenures(state, chainID)
+	if len(tenures) == 0 || err != nil {
+		return statedb.GroupChain{ID: chainID}, err
+	}
+	chain, err := r.chainIn(state, chainID, tenures)
+	if !tenures[0].IsOpen {
+		chain.EndedAt = tenures[0].Until
+	}
+	return chain, err
+}
+
+func (r *Reader) chainIn(state *statedb.State, chainID uint64, tenures []statedb.Tenure) (statedb.GroupChain, error) {
+	chain := statedb.GroupChain{ID: chainID}
 	if !r.Registry.Standing(tenures[0].Group).IsFinal() && !r.Journal.IsTagsOnly.Load() {
 		return chain, nil
 	}

@@ -12,8 +12,9 @@ import (
 // Once a group is final, its chain has only its own logs beside the public ones. So no other group can hold it back, or change
 // the indexes of its logs.
 type GroupChain struct {
-	ID   uint64
-	Eras []Era // the latest first
+	ID      uint64
+	Eras    []Era  // the latest first
+	EndedAt uint64 // the last block of the last era, if no group of this node has the id any more
 }
 
 // An Era is a time in which a final group has had the chain id.
@@ -27,7 +28,7 @@ var NoGroup = common.MaxHash
 
 func (c GroupChain) groupIn(block uint64) (group common.Hash, isFinal bool) {
 	for _, e := range c.Eras {
-		if block > e.After {
+		if block > e.After && (c.EndedAt == 0 || block <= c.EndedAt) {
 			return e.Group, true
 		}
 	}

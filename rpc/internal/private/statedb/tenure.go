@@ -41,6 +41,11 @@ func (r *Registry) IsSameChain(a, b common.Hash) bool {
 
 // claims returns all tenures of an origin's chain id up to a state, the latest first.
 func (r *Registry) claims(s *State, origin common.Hash) ([]Tenure, error) {
+	return r.claimsOf(s, r.chainIDOf(origin), append(wire.Without(r.Opened(), origin), origin)) // an origin is the hash of its first parties, if of any
+}
+
+// claimsOf is claims for a chain id. Some groups may have had it without a change.
+func (r *Registry) claimsOf(s *State, chainID uint64, groups []common.Hash) ([]Tenure, error) {
 	var all []Tenure
 	until := map[common.Hash]uint64{}
 	tenure := func(g Lineage, after uint64) Tenure {
@@ -49,15 +54,15 @@ func (r *Registry) claims(s *State, origin common.Hash) ([]Tenure, error) {
 	err := Each(s.From, Key(OriginKey), nil, func(versioned, value []byte) (bool, error) { // each group's latest first
 		key, block := versionOf(versioned)
 		if holder := common.Hash(key[1:]); block <= s.Block {
-			if g := (Lineage{holder, common.BytesToHash(value)}); r.IsSameChain(g.Origin, origin) {
+			if g := (Lineage{holder, common.BytesToHash(value)}); r.chainIDOf(g.Origin) == chainID {
 				all = append(all, tenure(g, block))
 			}
 			until[holder] = block
 		}
 		return true, nil
 	})
-	for _, first := range append(wire.Without(r.Opened(), origin), origin) { // an origin is the hash of its first parties, if of any
-		if r.IsSameChain(first, origin) {
+	for _, first := range groups {
+		if r.chainIDOf(first) == chainID {
 			all = append(all, r.takeBack(tenure(Lineage{first, first}, 0), all))
 		}
 	}
@@ -199,6 +204,15 @@ func (r *Registry) Tenures(s *State, group common.Hash) ([]Tenure, common.Hash, 
 		return nil, present.Origin, err
 	}
 	all, err := r.claims(s, present.Origin)
-	isFalse := func(t Tenure) bool { return t.Group != group && r.isOutranked(t, all, t.After) }
-	return slices.DeleteFunc(slices.Clone(all), isFalse), present.Origin, err
+	return r.withoutFalse(all, group), present.Origin, err
+}
+
+// PastTenures is Tenures for a chain id that no group of this node has any more.
+func (r *Registry) PastTenures(s *State, chainID uint64) ([]Tenure, error) {
+	all, err := r.claimsOf(s, chainID, r.Opened())
+	return r.withoutFalse(all, NoGroup), err
+}
+
+func (r *Registry) withoutFalse(all []Tenure, kept common.Hash) []Tenure {
+	return slices.DeleteFunc(slices.Clone(all), func(t Tenure) bool { return t.Group != kept && r.isOutranked(t, all, t.After) })
 }
