@@ -1,7 +1,6 @@
 package private
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -12,25 +11,11 @@ import (
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
-	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // signedHandover waits for a handover among the records that are being delayed.
-func (c *consortium) signedHandover() (handover []byte) {
-	c.until("the handover is signed", func() bool {
-		c.mining.Lock()
-		defer c.mining.Unlock()
-		for _, data := range *c.delayed {
-			var r tm.Record
-			if json.Unmarshal(data, &r) == nil && len(r.Content) > 0 {
-				if m := c.nodes["A"].DecodeMotion(r.Content, r.Parties); m != nil && m.Decision.Kind == wire.HandedOver {
-					handover = data
-				}
-			}
-		}
-		return handover != nil
-	})
-	return handover
+func (c *consortium) signedHandover() []byte {
+	return c.delayedRecord(c.nodes["A"], func(d *wire.Decision) bool { return d.Kind == wire.HandedOver })
 }
 
 // keepHandover has a cheat publish a change, keep its signed handover back, and go away. It returns the handover's record.

@@ -23,13 +23,18 @@ func (c *consortium) keptRecord(proposer string, request wire.ChangeRequest) (ke
 		c.vote(c.nodes[voter], 0, address, statedb.ExtensionVote(true))
 	}
 	c.commit(c.all()...)
-	c.until("the change is signed", func() bool {
+	return c.delayedRecord(x, func(d *wire.Decision) bool { return d.Proposal == address })
+}
+
+// delayedRecord waits until a decision is signed while records are delayed, and returns its record.
+func (c *consortium) delayedRecord(reader *Node, isWanted func(*wire.Decision) bool) (kept []byte) {
+	c.until("the decision is signed", func() bool {
 		c.mining.Lock()
 		defer c.mining.Unlock()
 		for _, data := range *c.delayed {
 			var record tm.Record
 			json.Unmarshal(data, &record)
-			if m := x.DecodeMotion(record.Content, record.Parties); m != nil && m.Decision.Proposal == address {
+			if m := reader.DecodeMotion(record.Content, record.Parties); m != nil && isWanted(&m.Decision) {
 				kept = data
 			}
 		}

@@ -143,7 +143,9 @@ func (m *fakeManager) send(request *http.Request) (any, error) {
 	for _, payload := range sent.Payloads {
 		hash, stored := sha512.Sum512(payload), &tm.Payload{Payload: payload, Sender: sent.From}
 		var content statedb.AttachmentPart
-		json.Unmarshal(payload, &content)
+		if json.Unmarshal(payload, &content); content.Content != nil { // real names differ for the same content
+			rand.Read(hash[:])
+		}
 		isMalformed := func(key string) bool { return len(strings.Fields(key)) != 1 }
 		if content.Version >= wire.Version4 && slices.Contains(content.Parties, sent.From) && !slices.ContainsFunc(content.Parties, isMalformed) {
 			stored.Proven, stored.Parties = true, wire.Union(content.Parties)

@@ -172,19 +172,24 @@ func (k *Keeper) awaitsSnapshot(h *statedb.Handover, change statedb.DecidedChang
 		return false
 	}
 	return slices.ContainsFunc(wire.Without(h.After(), change.Received...), func(party string) bool {
-		isRenewal := slices.ContainsFunc(h.Proposers(), func(former string) bool { return former != party && identity.PresentKey(former) == party })
 		keys := []string{party}
-		if isRenewal { // its node has the contracts
+		if slices.Contains(h.Renewed(identity, h.Proposers()), party) { // its node has the contracts
 			keys = append(keys, h.Before...)
 		}
 		return identity.IsMember(party) && k.Registry.NeedsSnapshot(h, keys)
 	})
 }
 
-// ownSnapshot returns the snapshot that this witness signs for a change, or nil if the change is void.
+// hasState reports whether a node with these keys signs only its own state of a change's contracts. That also holds for a new party
+// whose node keeps them from a former key.
+func (k *Keeper) hasState(h *statedb.Handover, own []string) bool {
+	return wire.Overlaps(own, h.Witnesses()) || wire.Overlaps(own, h.After()) && !k.Registry.NeedsSnapshot(h, own)
+}
+
+// ownSnapshot returns the snapshot that this node signs for a change, or nil if the change is void or the node does not have the state.
 func (k *Keeper) ownSnapshot(h *statedb.Handover, state *statedb.State) (*statedb.Snapshot, error) {
 	change, _ := k.Registry.Change(h.ID(h.Address))
-	if !wire.Overlaps(change.Own, h.Witnesses()) {
+	if !k.hasState(h, change.Own) {
 		return nil, nil
 	}
 	var ran statedb.StoredBlock // from the same snapshot as the state
@@ -248,14 +253,13 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 		return cmp.Or(err, statedb.ErrBehind)
 	}
 	h := &statedb.Handover{Proposal: p, Address: change.Content().Proposal, Block: change.At.Block()}
-	endsOrphan := m.Decision.Digest == (common.Hash{}) && h.IsOrphaned(k.manager.LastIdentity())
-	if !slices.Equal(m.Parties, wire.Union(h.After(), h.Witnesses())) || !wire.Overlaps(m.Voters(), h.Witnesses()) && !endsOrphan {
+	if !slices.Equal(m.Parties, wire.Union(h.After(), h.Witnesses())) || !k.isVouchedFor(m, h, change.Own) {
 		return errors.New("a handover needs the new parties, and those that have the state")
 	}
 	expected := m.Decision.Digest
 	if change.Handover != nil {
 		expected = change.Handover.Content().Digest
-	} else if wire.Overlaps(change.Own, h.Witnesses()) {
+	} else if k.hasState(h, change.Own) {
 		if expected, err = k.ownDigest(h); err != nil {
 			return err
 		}
@@ -272,6 +276,17 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 		return nil
 	}
 	return k.checkSnapshot(ctx, m, h)
+}
+
+// isVouchedFor reports whether a node that has the state signs a handover. If all witnesses have left, the change may also end without one.
+func (k *Keeper) isVouchedFor(m *wire.Motion, h *statedb.Handover, own []string) bool {
+	identity := k.manager.LastIdentity()
+	if wire.Overlaps(m.Voters(), h.Witnesses()) {
+		return true
+	} else if isOrphaned := h.IsOrphaned(identity); !isOrphaned || m.Decision.Digest == (common.Hash{}) {
+		return isOrphaned
+	}
+	return k.hasState(h, own) || wire.Overlaps(m.Voters(), wire.Without(h.Renewed(identity, h.Before), identity.Keys...))
 }
 
 func (k *Keeper) ownDigest(h *statedb.Handover) (digest common.Hash, _ error) {

@@ -243,7 +243,7 @@ func (k *Keeper) consent(ctx context.Context, m *wire.Motion, isTrial bool) (tm.
 
 // checkSnapshot refuses a motion unless this node has stored all of its snapshot, which it needs to rebuild its state.
 func (k *Keeper) checkSnapshot(ctx context.Context, m *wire.Motion, h *statedb.Handover) error {
-	_, missing, err := statedb.ReceiveSnapshot(ctx, k.manager, m, h)
+	_, missing, err := statedb.ReceiveSnapshot(ctx, k.manager, m, h, statedb.EachPayloadOnce())
 	if missing != nil {
 		return errors.New("the state has not arrived")
 	}

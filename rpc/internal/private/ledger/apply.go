@@ -16,7 +16,7 @@ import (
 // ProposalOf returns the proposal that a motion applies, or the name of a payload that is missing. Both are nil if the
 // attachment does not fit the motion.
 func ProposalOf(ctx context.Context, manager *tm.Client, m *wire.Motion) (_ *wire.Proposal, missing []byte, _ error) {
-	code, missing, err := statedb.ReadAttachment(ctx, manager, m.Parties, m.Decision.Attachment)
+	code, missing, err := statedb.ReadAttachment(ctx, manager, m.Parties, m.Decision.Attachment, statedb.PayloadsOfAProposal())
 	p := wire.DecodeProposal(code, nil)
 	if p == nil || !p.IsTagged || p.Validate() != nil || p.ID(m.Decision.Proposal) != m.Decision.Change || !p.Fits(m) {
 		return nil, missing, err
@@ -82,7 +82,7 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 			return err
 		}
 	case needsSnapshot && change.Handover.Content().Digest != common.Hash{}:
-		if received, step.Name, err = statedb.ReceiveSnapshot(r.ctx, r.manager, &change.Handover.Motion, h); err != nil {
+		if received, step.Name, err = statedb.ReceiveSnapshot(r.ctx, r.manager, &change.Handover.Motion, h, statedb.AnyPayload); err != nil {
 			return err
 		}
 	}

@@ -28,9 +28,9 @@ type Ledger struct {
 	RecoveryWait   func() time.Duration // returns defaultRecoveryWait; a test can replace it for its own nodes
 	ComparisonWait time.Duration        // likewise for defaultComparisonWait
 
-	callers       *lru.Cache[common.Address, bool]        // whether a contract's code can reach other contracts
-	noticed       *lru.Cache[common.Hash, *wire.Proposal] // by the transaction of a notice
-	readingGroups sync.Map                                // hashes of the groups that are known to have such a contract
+	callers       *lru.Cache[common.Address, bool]    // whether a contract's code can reach other contracts
+	noticed       *lru.Cache[common.Hash, noticeText] // by the transaction of a notice
+	readingGroups sync.Map                            // hashes of the groups that are known to have such a contract
 
 	lock sync.RWMutex // guards the fields below, and is held while blocks are undone
 	Head statedb.Head
@@ -64,7 +64,7 @@ func OpenLedger(path string, secret []byte) (*Ledger, error) {
 	}
 	l := &Ledger{
 		Journal: journal, differing: map[common.Hash]uint64{}, Store: store, moved: make(chan struct{}), decoded: lru.NewBasicLRU[uint64, blockResults](maxDecodedBlocks),
-		noticed: lru.NewCache[common.Hash, *wire.Proposal](statedb.MaxNotices),
+		noticed: lru.NewCache[common.Hash, noticeText](statedb.MaxNotices),
 		callers: lru.NewCache[common.Address, bool](maxCachedCallers), RecoveryWait: func() time.Duration { return defaultRecoveryWait },
 		ComparisonWait: defaultComparisonWait,
 	}

@@ -44,14 +44,25 @@ func (x *Executor) noteCorrection(d *wire.Decided) error {
 	return x.note(statedb.Incident{Kind: IncidentRewritten, Block: block, Transaction: d.Transaction, Sender: x.Agreement.OwnerOf(d.Account), Text: text})
 }
 
-// ProposalOfNotice returns the change of a notice, or nil if that has not arrived.
+// noticeText is what the node has found of a notice's change. Both fields are nil if the text does not fit the notice.
+type noticeText struct {
+	proposal *wire.Proposal
+	missing  []byte
+}
+
+// ProposalOfNotice returns the change of a notice, or nil if that has not arrived. Each transaction of the group asks, so a text is
+// read again only once more of it has come.
 func (l *Ledger) ProposalOfNotice(ctx context.Context, manager *tm.Client, n statedb.Notice) (*wire.Proposal, error) {
-	if p, isKnown := l.noticed.Get(n.Transaction); isKnown {
-		return p, nil
+	if known, isKnown := l.noticed.Get(n.Transaction); isKnown && known.missing == nil {
+		return known.proposal, nil
+	} else if isKnown {
+		if found, err := manager.Payloads(ctx, [][]byte{known.missing}); err != nil || found[0] == nil {
+			return nil, err
+		}
 	}
-	p, _, err := ProposalOf(ctx, manager, &n.Motion)
-	if p != nil {
-		l.noticed.Add(n.Transaction, p)
+	p, missing, err := ProposalOf(ctx, manager, &n.Motion)
+	if err == nil {
+		l.noticed.Add(n.Transaction, noticeText{p, missing})
 	}
 	return p, err
 }

@@ -75,7 +75,7 @@ func (l *Ledger) SnapshotOfGroup(parties []string, block uint64) (s *statedb.Sna
 // runCheckpoint gives a group the state that its parties have signed.
 func (r *blockRun) runCheckpoint(d *wire.Decided) error {
 	group := wire.PartiesHash(d.Motion.Parties)
-	received, missing, err := statedb.ReceiveSnapshot(r.ctx, r.manager, &d.Motion, nil)
+	received, missing, err := statedb.ReceiveSnapshot(r.ctx, r.manager, &d.Motion, nil, statedb.AnyPayload)
 	if err != nil {
 		return err
 	}

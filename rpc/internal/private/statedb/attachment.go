@@ -39,9 +39,15 @@ func Attach(ctx context.Context, manager *tm.Client, parties []string, content [
 	return name, nil
 }
 
-// ReadAttachment returns an attachment for these parties, or the name of its first payload that is missing.
-func ReadAttachment(ctx context.Context, manager *tm.Client, parties []string, name []byte) (content, missing []byte, err error) {
+// ReadAttachment returns an attachment for these parties, or the name of its first payload that is missing. The author chooses
+// the payloads, so mayRead limits the work. The attachment counts as empty if that refuses one.
+func ReadAttachment(
+	ctx context.Context, manager *tm.Client, parties []string, name []byte, mayRead func(name []byte) bool,
+) (content, missing []byte, err error) {
 	for len(name) == AttachmentNameBytes {
+		if !mayRead(name) {
+			return nil, nil, nil
+		}
 		found, err := manager.Payloads(ctx, [][]byte{name})
 		if err != nil {
 			return nil, nil, err
@@ -54,4 +60,23 @@ func ReadAttachment(ctx context.Context, manager *tm.Client, parties []string, n
 		content, name = append(content, part.Content...), part.Next
 	}
 	return content, nil, nil
+}
+
+// AnyPayload is for an attachment that this node has signed.
+func AnyPayload([]byte) bool { return true }
+
+// EachPayloadOnce keeps a few payloads from standing for any amount of work. Honest ones differ, as their encryption is random.
+func EachPayloadOnce() func(name []byte) bool {
+	read := map[string]bool{}
+	return func(name []byte) bool {
+		isNew := !read[string(name)]
+		read[string(name)] = true
+		return isNew
+	}
+}
+
+// PayloadsOfAProposal admits as many payloads as a proposal can fill, which has come in one transaction of at most 2 MiB.
+func PayloadsOfAProposal() func(name []byte) bool {
+	left := 2<<20/AttachmentPartBytes + 1
+	return func([]byte) bool { left--; return left >= 0 }
 }

@@ -64,6 +64,13 @@ func (h *Handover) Witnesses() []string {
 	return h.Proposers()
 }
 
+// Renewed returns the new parties that are the present keys of some former ones.
+func (h *Handover) Renewed(identity *tm.Identity, formers []string) []string {
+	return slices.DeleteFunc(h.After(), func(party string) bool {
+		return !slices.ContainsFunc(formers, func(former string) bool { return former != party && identity.PresentKey(former) == party })
+	})
+}
+
 // combine returns the digest of all contracts, and of the nonces if the group moves.
 func (h *Handover) combine(digests []common.Hash, nonces []AccountNonce) common.Hash {
 	if h.IsExtension {
@@ -190,7 +197,7 @@ func (s *State) ContractWithCode(a common.Address) (contract *Account, code []by
 	return contract, code, err
 }
 
-// IsOrphaned reports whether all that could hand the contracts over have left the network. The new parties then end the change.
+// IsOrphaned reports whether all witnesses have left the network. The new parties then end the change, unless one has the contracts.
 func (h *Handover) IsOrphaned(identity *tm.Identity) bool {
 	return !wire.Overlaps(identity.Keys, h.Witnesses()) &&
 		!slices.ContainsFunc(h.Witnesses(), func(witness string) bool { return identity.IsMember(identity.PresentKey(witness)) })

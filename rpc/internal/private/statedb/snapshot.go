@@ -65,8 +65,10 @@ type ReceivedSnapshot struct {
 var errWrongSnapshot = errors.New("the state that was sent does not have the digest of the decision")
 
 // ReceiveSnapshot reads the snapshot of a motion, or returns the name of a payload that is missing. h is nil for a checkpoint.
-func ReceiveSnapshot(ctx context.Context, manager *tm.Client, m *wire.Motion, h *Handover) (_ *ReceivedSnapshot, missing []byte, _ error) {
-	text, missing, err := ReadAttachment(ctx, manager, m.Parties, m.Decision.Attachment)
+func ReceiveSnapshot(
+	ctx context.Context, manager *tm.Client, m *wire.Motion, h *Handover, mayRead func(name []byte) bool,
+) (_ *ReceivedSnapshot, missing []byte, _ error) {
+	text, missing, err := ReadAttachment(ctx, manager, m.Parties, m.Decision.Attachment, mayRead)
 	if missing != nil || err != nil {
 		return nil, missing, err
 	}
@@ -77,7 +79,7 @@ func ReceiveSnapshot(ctx context.Context, manager *tm.Client, m *wire.Motion, h 
 	t := &Takeover{Handover: *cmp.Or(h, s.Staying(m.Parties)), Identity: manager.LastIdentity()}
 	received := NewState(nil, 0)
 	for _, name := range s.Parts {
-		if text, missing, err = ReadAttachment(ctx, manager, m.Parties, name); missing != nil || err != nil {
+		if text, missing, err = ReadAttachment(ctx, manager, m.Parties, name, mayRead); missing != nil || err != nil {
 			return nil, missing, err
 		}
 		if !t.addPayload(received, text) {
