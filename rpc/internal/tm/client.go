@@ -45,6 +45,7 @@ type Client struct {
 	http    http.Client
 	version func() int // the highest payload version that this node runs
 	cached  atomic.Pointer[Identity]
+	asked   atomic.Uint64 // number of requests for the identity
 	asking  chan struct{} // has an element while Identity asks
 	sends   combine.Queue[outgoing, []byte]
 }

@@ -60,6 +60,7 @@ type Identity struct {
 	Fetched     uint64            // cursor of /arrivals that includes all payloads from comparisons
 	Clock       uint64            // lower than the numbers of all digests that are sent later
 	expires     time.Time
+	request     uint64 // see Client.asked
 }
 
 // Identity returns the cached identity, or asks for it. Of the requests of a burst, only one asks.
@@ -82,7 +83,7 @@ func (m *Client) Identity(ctx context.Context) (*Identity, error) {
 // Refresh asks for the identity, and declares this executor's payload version. The transaction manager first asks the members
 // in `askVersions` for theirs.
 func (m *Client) Refresh(ctx context.Context, askVersions []string) (*Identity, error) {
-	answer := &Identity{Names: map[string]string{}}
+	answer := &Identity{Names: map[string]string{}, request: m.asked.Add(1)}
 	request := map[string]any{"version": m.version(), "ask": askVersions}
 	if err := m.ask(ctx, http.MethodPost, "/parties", request, answer); err != nil {
 		return nil, err
@@ -97,8 +98,22 @@ func (m *Client) Refresh(ctx context.Context, askVersions []string) (*Identity, 
 		}
 	}
 	answer.expires = time.Now().Add(identityTTL)
-	m.cached.Store(answer)
+	if !m.keep(answer) && len(askVersions) > 0 { // the later request may have ended before the members had answered
+		_, err := m.Refresh(ctx, nil)
+		return answer, err
+	}
 	return answer, nil
+}
+
+// keep caches an identity, unless that of a later request is there. A slow answer could otherwise bring a denied member back.
+func (m *Client) keep(answer *Identity) bool {
+	for {
+		if last := m.cached.Load(); last != nil && last.request > answer.request {
+			return false
+		} else if m.cached.CompareAndSwap(last, answer) {
+			return true
+		}
+	}
 }
 
 // LastIdentity returns the latest identity without a request. It is empty before the first answer.

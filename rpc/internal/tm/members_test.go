@@ -2,9 +2,14 @@ package tm
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net"
+	"net/http"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -64,5 +69,34 @@ func TestMembersAreReadAndFoundByTheirOwnNames(t *testing.T) {
 		if key, err := identity.keyOf(name); key != "k2" || err != nil {
 			t.Error(name, key, err)
 		}
+	}
+}
+
+func TestSlowAnswerBringsNoDeniedMemberBack(t *testing.T) {
+	var requests atomic.Int32
+	hasBegun, mayEnd, hasEnded := make(chan bool), make(chan bool), make(chan error)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		isFirst := requests.Add(1) == 1
+		if isFirst {
+			close(hasBegun)
+			<-mayEnd
+		}
+		json.NewEncoder(w).Encode(Identity{Keys: []string{"k1"}, Members: []Member{{Key: "k2", IsMember: isFirst}}})
+	})}
+	socket := filepath.Join(t.TempDir(), "s")
+	listener, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	go server.Serve(listener)
+	defer server.Close()
+
+	client := NewClient(socket, func() int { return 1 })
+	go func() { _, err := client.Refresh(t.Context(), nil); hasEnded <- err }()
+	<-hasBegun
+	_, err = client.Refresh(t.Context(), nil)
+	close(mayEnd)
+	if err = errors.Join(err, <-hasEnded); err != nil || client.LastIdentity().IsMember("k2") {
+		t.Error("k2 is a member again, or", err)
 	}
 }
