@@ -125,6 +125,8 @@ func (x *fakeExecutor) PastChain(id uint64) (statedb.GroupChain, error) {
 
 func (x *fakeExecutor) KnowsAllContracts() bool { return !x.syncing && x.Block() >= 9 }
 
+func (x *fakeExecutor) Reached() uint64 { return x.Block() }
+
 func (x *fakeExecutor) Block() uint64 {
 	x.Lock()
 	defer x.Unlock()

@@ -27,6 +27,7 @@ type executor interface {
 type directory interface {
 	Status() private.Status
 	Block() uint64
+	Reached() uint64
 	KnowsAllContracts() bool
 	Blocks(ctx context.Context) <-chan statedb.Block
 	Contract(a common.Address) (parties []string, isPrivate bool)

@@ -49,11 +49,19 @@ func hasNotRun(err error) bool {
 	return reason == ledger.ReasonSyncing || reason == ledger.ReasonFailed
 }
 
+// latest returns the number of the latest block. It never goes back during a repair, or a request that waits at the gate for the end
+// of that would be answered from an old block.
+func (api *API) latest(ctx context.Context) (uint64, error) {
+	reached := api.Reached()
+	head, err := api.geth.BlockNumber(ctx)
+	return max(head, reached), err
+}
+
 // number returns the number of a block as clients name it.
 func (api *API) number(ctx context.Context, block *rpc.BlockNumberOrHash) (uint64, error) {
 	var header *struct{ Number hexutil.Uint64 }
 	if block == nil {
-		return api.geth.BlockNumber(ctx)
+		return api.latest(ctx)
 	}
 	if hash, isHash := block.Hash(); isHash {
 		if err := api.geth.Call(ctx, &header, "eth_getHeaderByHash", hash); err != nil {
@@ -64,7 +72,7 @@ func (api *API) number(ctx context.Context, block *rpc.BlockNumberOrHash) (uint6
 	} else {
 		switch number, _ := block.Number(); {
 		case number == rpc.LatestBlockNumber || number == rpc.PendingBlockNumber:
-			return api.geth.BlockNumber(ctx)
+			return api.latest(ctx)
 		case number == rpc.EarliestBlockNumber:
 			return 0, nil
 		case number >= 0 && uint64(number) <= api.Block():

@@ -49,12 +49,12 @@ func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Dura
 // head returns the latest block of the group's chain. It waits for geth's, so that a client finds a block that it has seen.
 // It fails while events of old blocks may still arrive: a lower number would look like a reorganisation.
 func (u *privateURL) head(ctx context.Context) (uint64, error) {
-	latest, err := u.api.geth.BlockNumber(ctx)
+	latest, err := u.api.latest(ctx)
 	if err != nil {
 		return 0, err
 	}
 	if _, err = u.enter(ctx, latest, u.api.Patience); hasNotRun(err) {
-		latest = min(latest, u.api.Block())
+		latest = min(latest, u.api.Reached())
 		_, err = u.enter(ctx, latest, 0)
 	}
 	return latest, err

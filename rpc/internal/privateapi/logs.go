@@ -41,8 +41,14 @@ func (u *privateURL) getLogs(req *jsonrpc.Request) (methods.Handler, error) {
 
 func (api *API) mergedLogs(ctx context.Context, req *jsonrpc.Request, query *filters.FilterCriteria) (any, error) {
 	from, to, err := api.blockRange(ctx, query)
-	if err != nil || from > to {
-		return nil, methods.ErrPass
+	if err != nil || from > to || query.ToBlock != nil && query.ToBlock.Cmp(new(big.Int).SetUint64(to)) > 0 {
+		// geth says what is wrong with the range. If it has got the missing blocks meanwhile, the answer needs their private logs.
+		public, err := api.geth.GetLogs(ctx, req)
+		if err != nil {
+			return nil, err
+		} else if from, to, err = api.blockRange(ctx, query); err != nil || from > to {
+			return mergeLogs(public, nil), err
+		}
 	}
 	limit := api.geth.MaxLogs
 	private, err := api.privateLogs(ctx, query, from, to, limit, api.Patience)
@@ -131,7 +137,7 @@ func (api *API) blockRange(ctx context.Context, query *filters.FilterCriteria) (
 		from, err = api.number(ctx, &block)
 		return from, from, err
 	}
-	head, err := api.geth.BlockNumber(ctx)
+	head, err := api.latest(ctx)
 	if err != nil {
 		return 0, 0, err
 	}

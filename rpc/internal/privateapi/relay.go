@@ -161,7 +161,7 @@ func (api *API) pendingNonce(ctx context.Context, g *group, account common.Addre
 		}
 	}
 	// The last marker is in a block, or was dropped.
-	block, err := api.geth.BlockNumber(ctx)
+	block, err := api.latest(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -42,10 +42,14 @@ func amendResult(
 ) func(context.Context, *jsonrpc.Request, []byte, time.Time) []byte {
 	return func(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
 		result := gjson.GetBytes(response, "result")
-		if u := urlOf(ctx); result.Raw == "null" && u != nil { // a node that has had the block must not deny it
-			if _, err := u.api.gate.Enter(ctx, 0, lists, u.api.Patience); err != nil {
-				return req.Response(nil, err)
+		// A node that has had the block must not deny it.
+		if u := urlOf(ctx); result.Raw == "null" && u != nil && unlessPublic(u.api.gate.Enter(ctx, 0, lists, 0)) != nil {
+			var again json.RawMessage
+			_, err := u.api.gate.Enter(ctx, 0, lists, u.api.Patience)
+			if err == nil {
+				err = u.api.geth.Forward(ctx, &again, req)
 			}
+			response, result = req.Response(again, err), gjson.ParseBytes(again)
 		}
 		if result.Type == gjson.Null {
 			return response

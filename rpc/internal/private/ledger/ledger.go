@@ -95,6 +95,13 @@ func (l *Ledger) hasRun(block uint64) bool {
 
 func (l *Ledger) needed(block uint64) uint64 { return max(block, l.Head.Scanned, l.lastServed.Number) }
 
+// Reached returns the highest block that the node has run or served. geth has fewer while its chain is repaired.
+func (l *Ledger) Reached() uint64 {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return l.needed(l.Head.Number)
+}
+
 // Moved returns a channel that is closed at the ledger's next change.
 func (l *Ledger) Moved() <-chan struct{} {
 	l.lock.RLock()
