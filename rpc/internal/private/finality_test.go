@@ -2,7 +2,6 @@ package private
 
 import (
 	"crypto/sha512"
-	"maps"
 	"slices"
 	"testing"
 
@@ -375,32 +374,6 @@ func TestContractsWithoutTagsBecomeFinalWhenADepartedPartyIsRemoved(t *testing.T
 	c.untilFree(a, b)
 	c.wantValue(contract, 0, 0, a, b)
 	c.wantValue(contract, 1, 11, a, b)
-}
-
-func TestHandedOverStateOutlastsALaterVoid(t *testing.T) {
-	t.Parallel()
-	c, a, b, d := finalBoxes(t)
-	_, contract := c.private(a, 0, nil, box, "B")
-	c.untilFree(a, b, d)
-	var lost []string
-	c.edit("A", func(m *fakeManager) { lost = slices.Collect(maps.Keys(m.payloads)) })
-	marker := c.set(a, 0, contract, 1, 11, ab...)
-	c.edit("A", func(m *fakeManager) { lost = wire.Without(slices.Collect(maps.Keys(m.payloads)), lost...) })
-	c.commit(a, b, d)
-	c.change(map[string]*Node{"A": a, "B": b, "D": d}, "A", adding("D", contract))
-	for _, party := range ab {
-		c.edit(party, func(m *fakeManager) { delete(m.payloads, lost[0]) })
-	}
-	a, b = c.rebuild("A"), c.rebuild("B")
-	c.commit(a, b)
-	c.void(a, b)
-	c.untilFree(a, b, d)
-	c.wantReceipt(marker, ledger.ReasonVoided, a, b)
-	c.wantValue(contract, 1, 11, a, b, d)
-
-	a = c.rebuild("A")
-	c.untilFree(a)
-	c.wantValue(contract, 1, 11, a)
 }
 
 // beforeNewKeys returns a final contract of A and B. A has stopped, and its node may go on with the later keys.

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -56,15 +57,25 @@ func (r *blockRun) runDecidedChange(d *wire.Decided) error {
 	return r.applyDecided(&statedb.Handover{Proposal: p, Address: d.Content().Proposal, Block: r.block.Number()}, change, step)
 }
 
+// needsSnapshot reports whether this node takes a change's contracts from its handover. A party that had them does so if a void has
+// changed its own copy since.
+func (r *blockRun) needsSnapshot(h *statedb.Handover, change statedb.DecidedChange) (bool, error) {
+	if needs := r.Registry.NeedsSnapshot(h, change.Own); needs || !r.Registry.IsVoidedSince(change) {
+		return needs, nil
+	}
+	own, err := h.DigestOfOwnCopy(r.State, change.Own)
+	return own != change.Handover.Content().Digest, err
+}
+
 func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChange, step statedb.Waiting) error {
 	isVoid, hasVoted, err := r.votesOn(step)
 	if isVoid || err != nil {
 		r.State.SetEffect(h.Proposal, h.Address, statedb.Void)
 		return err
 	}
-	needsSnapshot := r.Registry.NeedsSnapshot(h, change.Own) || wire.Overlaps(change.Own, h.After()) && r.Registry.IsVoidedSince(change)
+	needsSnapshot, snapshotErr := r.needsSnapshot(h, change)
 	needsAnswer, err := r.followsNotice(h, change.At)
-	if err != nil {
+	if err = cmp.Or(snapshotErr, err); err != nil {
 		return err
 	}
 	var received *statedb.ReceivedSnapshot

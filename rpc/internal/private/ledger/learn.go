@@ -64,6 +64,11 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 		first, err := x.FirstUntaggedUse(d.Motion.Parties, content.Block)
 		list := &statedb.MarkerList{Group: group, Block: content.Block, Markers: own.Markers, Origin: own.Origin}
 		return errors.Join(err, x.Store.SaveList(list), x.undoFor(d, first))
+	case content.Kind == wire.HandedOver:
+		change, _ := x.Registry.Change(content.Change)
+		if _, isWaiting := x.waitingAt(change.Step()); !isWaiting && change.Handover == d && x.Registry.IsVoidedSince(change) {
+			return x.undoFrom(change.At.Block())
+		}
 	case content.Kind == wire.VoidVote && d.IsOwn() && content.Span.First != 0 && !x.Registry.IsRepeated(d):
 		if hasRun, err := x.hasRunDespite(d); !hasRun || err != nil {
 			return err

@@ -272,12 +272,21 @@ func (r *Registry) IsRepeated(d *wire.Decided) bool {
 	})
 }
 
-// IsVoidedSince reports whether transactions from before a change were voided after their results had been handed over. The new
-// parties keep those results, so this node's own copy is no longer the group's state.
+// IsVoidedSince reports whether a step from before a change was voided after a party that remains may have signed the handover. Its
+// own copy may then differ from the state that the new parties keep. The step can be of any group that the contracts have had or read.
 func (r *Registry) IsVoidedSince(change DecidedChange) bool {
-	return change.Handover != nil && slices.ContainsFunc(r.Ballot(wire.PartiesHash(change.Motion.Flagged(wire.FlagBefore)), nil).Voided, func(v voided) bool {
-		return v.First < change.Step() && v.In > change.Handover.At.Block()
-	})
+	if change.Handover == nil || !wire.Overlaps(change.Own, change.Motion.Flagged(wire.FlagAfter)) {
+		return false
+	}
+	signedFrom := change.Handover.Content().Block // a party can keep the record back, so its own block says nothing
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for _, g := range r.groups {
+		if slices.ContainsFunc(g.voided, func(v voided) bool { return v.First < change.Step() && v.In > signedFrom }) {
+			return true
+		}
+	}
+	return false
 }
 
 // Promise covers the votes that this node has sent, and that may not be on the chain yet.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -105,6 +106,44 @@ func (h *Handover) Digest(state *State) (digest common.Hash, known bool, err err
 	}
 	nonces, err := h.nonces(state)
 	return h.combine(digests, nonces), true, err
+}
+
+// DigestOfOwnCopy returns the digest of the snapshot that a party which remains would sign if a change ran now, or zero if it would
+// not apply. The block is still running, so its digests are not stored yet.
+func (h *Handover) DigestOfOwnCopy(running *State, own []string) (digest common.Hash, _ error) {
+	state := *running
+	state.Changes, state.groups = maps.Clone(state.Changes), maps.Clone(state.groups)
+	if isApplied, err := state.ApplyOwnCopy(h.Proposal, h.Address, own); !isApplied || err != nil {
+		return digest, err
+	}
+	sums := map[common.Address]*Sum{}
+	for _, contract := range h.Contracts {
+		var err error
+		if sums[contract], err = SumAt(state.From, contract, state.Block); err != nil {
+			return digest, err
+		}
+	}
+	for changed, value := range state.Changes {
+		if !IsContractKey([]byte(changed)) {
+			continue
+		} else if contract, part := ContractOf([]byte(changed)); h.Names(contract) {
+			before, err := ReadAt(state.From, []byte(changed), state.Block)
+			if err != nil {
+				return digest, err
+			}
+			sums[contract].Replace(part, before, value)
+		}
+	}
+	nonces, err := h.nonces(&state)
+	return Snapshot{State: h.combineSums(sums, nonces)}.Digest(), err
+}
+
+func (h *Handover) combineSums(sums map[common.Address]*Sum, nonces []AccountNonce) common.Hash {
+	digests := make([]common.Hash, len(h.Contracts))
+	for i, contract := range h.Contracts {
+		digests[i] = sums[contract].Digest(contract)
+	}
+	return h.combine(digests, nonces)
 }
 
 // nonces returns the nonces that are handed over with the contracts.

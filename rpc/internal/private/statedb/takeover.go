@@ -67,11 +67,7 @@ func (t *Takeover) DigestOf(received *State) common.Hash {
 		contract, part := ContractOf([]byte(key))
 		sums[contract].Replace(part, nil, value)
 	}
-	digests := make([]common.Hash, len(t.Contracts))
-	for i, contract := range t.Contracts {
-		digests[i] = sums[contract].Digest(contract)
-	}
-	return t.combine(digests, t.receivedNonces)
+	return t.combineSums(sums, t.receivedNonces)
 }
 
 // Adopt completes the change with the contracts that were received.
