@@ -3,11 +3,13 @@ package private
 import (
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/vm"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
@@ -131,6 +133,9 @@ func TestHandedOverStateOutlastsALaterVoid(t *testing.T) {
 	lose(ab...)
 	a, b = c.nodes["A"], c.nodes["B"]
 	c.commit(a, b)
+	c.until("A warns of the vote", func() bool {
+		return slices.ContainsFunc(a.Status().Held, func(h changes.Hold) bool { return strings.Contains(h.Text, "look for it in backups") })
+	})
 	c.void(a, b)
 	c.untilFree(a, b, d)
 	c.wantReceipt(marker, ledger.ReasonVoided, a, b)
