@@ -1,12 +1,18 @@
 package private
 
 import (
+	"bytes"
+	"context"
 	"fmt"
+	"io"
+	"net"
 	"testing"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/tidwall/gjson"
+
+	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
 // A question is a request at the plain URL, or at the group's.
@@ -17,19 +23,21 @@ type question struct {
 
 // wantSameAcrossRepair has A serve the values 1 and 2 of a contract, and then fetch its chain again, as `node repair NODE chain consensus`
 // does. The questions arrive just before geth has the old head again. Each must be refused, or get its earlier answer.
-func wantSameAcrossRepair(t *testing.T, writesLost int, choose func(contract common.Address, head uint64) []question) {
+func wantSameAcrossRepair(t *testing.T, writesLost int, choose func(contract common.Address, write common.Hash, head uint64) []question) {
 	c, a, _, _ := finalBoxes(t)
 	blocks := []uint64{c.commit(c.all()...)}
 	_, contract := c.private(a, 0, nil, box, "B")
 	blocks = append(blocks, c.commit(c.all()...))
+	var write common.Hash
 	for _, value := range []uint64{1, 2} {
-		c.set(a, 0, contract, 0, value, "B")
+		write = c.set(a, 0, contract, 0, value, "B")
 		blocks = append(blocks, c.commit(c.all()...))
 	}
 	head, behind := c.blockAt(blocks[3]), c.blockAt(blocks[3-writesLost])
-	questions, path := choose(contract, head.NumberU64()), c.groupAt(a, ab).Path()
+	questions, path := choose(contract, write, head.NumberU64()), c.groupAt(a, ab).Path()
+	socket := c.gethAsOnBFT()
 	askAll := func(waits bool) (answers []chan gjson.Result) {
-		urls := OpenURLs(t, c.nodes["A"], c.geth, waits)
+		urls := OpenURLs(t, c.nodes["A"], socket, waits)
 		for _, q := range questions {
 			port, answer := urls(map[bool]string{false: "/", true: path}[q.atGroup]), make(chan gjson.Result, 1)
 			go func() { answer <- port(q.method, q.params) }()
@@ -53,11 +61,14 @@ func wantSameAcrossRepair(t *testing.T, writesLost int, choose func(contract com
 	}
 	c.startWith("A", c.stores["A"])
 	c.until("A sees the short chain", func() bool { return c.nodes["A"].Status().Head == behind.NumberU64() })
-	for _, answer := range askAll(false) {
-		if refused := <-answer; refused.Get("error.data.reason").Str != "syncing" {
-			t.Fatal("the scene is wrong:", refused.Raw)
+	c.until("A refuses", func() bool {
+		c.chain.Rollback() // a repaired geth has an empty pool
+		isRefused := true
+		for _, answer := range askAll(false) {
+			isRefused = (<-answer).Get("error.data.reason").Str == "syncing" && isRefused
 		}
-	}
+		return isRefused
+	})
 
 	answers := askAll(true)
 	time.Sleep(200 * time.Millisecond) // so that the requests wait at the gate; the test also holds if they come later
@@ -86,12 +97,20 @@ func TestLatestDoesNotGoBackAtTheEndOfAChainRepair(t *testing.T) {
 	for name, lost := range map[string]int{"old value": 1, "no contract": 3} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			wantSameAcrossRepair(t, lost, func(contract common.Address, head uint64) []question {
+			wantSameAcrossRepair(t, lost, func(contract common.Address, write common.Hash, head uint64) []question {
 				return []question{
 					{false, "eth_call", fmt.Sprintf(`[{"to":"%v","data":"0x00"},"latest"]`, contract)},
 					{true, "eth_call", fmt.Sprintf(`[{"to":"%v","data":"0x00"},"latest"]`, contract)},
 					{false, "eth_getStorageAt", fmt.Sprintf(`["%v","0x0","latest"]`, contract)},
 					{false, "eth_getCode", fmt.Sprintf(`["%v","latest"]`, contract)},
+					{false, "eth_call", fmt.Sprintf(`[{"to":"%v","data":"0x00"},"finalized"]`, contract)},
+					{false, "eth_getStorageAt", fmt.Sprintf(`["%v","0x0","safe"]`, contract)},
+					{true, "eth_getHeaderByNumber", `["finalized"]`},
+					{false, "eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, write)},
+					{true, "eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, write)},
+					{false, "eth_getTransactionByHash", fmt.Sprintf(`["%v"]`, write)},
+					{true, "eth_getTransactionByHash", fmt.Sprintf(`["%v"]`, write)},
+					{false, "eth_getRawTransactionByHash", fmt.Sprintf(`["%v"]`, write)},
 					{true, "eth_blockNumber", `[]`},
 					{true, "eth_getHeaderByNumber", fmt.Sprintf(`["0x%x"]`, head)},
 				}
@@ -102,9 +121,45 @@ func TestLatestDoesNotGoBackAtTheEndOfAChainRepair(t *testing.T) {
 
 func TestLogsOfAFixedRangeStayAtTheEndOfAChainRepair(t *testing.T) {
 	t.Parallel()
-	wantSameAcrossRepair(t, 1, func(contract common.Address, head uint64) []question {
+	wantSameAcrossRepair(t, 1, func(contract common.Address, _ common.Hash, head uint64) []question {
 		named := fmt.Sprintf(`[{"address":"%v","fromBlock":"0x1","toBlock":"0x%x"}]`, contract, head)
 		all := fmt.Sprintf(`[{"fromBlock":"0x1","toBlock":"0x%x"}]`, head)
 		return []question{{false, "eth_getLogs", named}, {false, "eth_getLogs", all}, {true, "eth_getLogs", all}}
 	})
+}
+
+// gethAsOnBFT returns a socket of the test's geth at which "safe" and "finalized" are the latest block, as docs/reference/gas.md says.
+func (n *network) gethAsOnBFT() string {
+	path := rpctest.SocketPath(n.T, "bft.ipc")
+	listener, err := net.Listen("unix", path)
+	if err != nil {
+		n.Fatal(err)
+	}
+	n.Cleanup(func() { listener.Close() })
+	go func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			server, err := net.Dial("unix", n.geth)
+			if err != nil {
+				client.Close()
+				continue
+			}
+			context.AfterFunc(n.Context(), func() { client.Close(); server.Close() })
+			go io.Copy(client, server)
+			go func() {
+				for buffer := make([]byte, 1<<16); ; {
+					size, err := client.Read(buffer)
+					if err != nil {
+						return
+					}
+					text := bytes.ReplaceAll(buffer[:size], []byte(`"safe"`), []byte(`"latest"`))
+					server.Write(bytes.ReplaceAll(text, []byte(`"finalized"`), []byte(`"latest"`)))
+				}
+			}()
+		}
+	}()
+	return path
 }

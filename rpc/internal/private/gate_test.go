@@ -139,6 +139,9 @@ type served struct {
 }
 
 func init() {
+	private.TableAt = func(t *testing.T, x *private.Node, socket, path string) *methods.Table {
+		return serveScene(t, private.Scene{Node: x, Geth: socket}).tableAt(path)
+	}
 	private.OpenURLs = func(t *testing.T, x *private.Node, socket string, waits bool) func(path string) private.Port {
 		s := serveScene(t, private.Scene{Node: x, Geth: socket})
 		if !waits {

@@ -60,6 +60,7 @@ func (api *API) latest(ctx context.Context) (uint64, error) {
 // number returns the number of a block as clients name it.
 func (api *API) number(ctx context.Context, block *rpc.BlockNumberOrHash) (uint64, error) {
 	var header *struct{ Number hexutil.Uint64 }
+	var least uint64
 	if block == nil {
 		return api.latest(ctx)
 	}
@@ -78,6 +79,9 @@ func (api *API) number(ctx context.Context, block *rpc.BlockNumberOrHash) (uint6
 		case number >= 0 && uint64(number) <= api.Block():
 			return uint64(number), nil
 		default:
+			if number < 0 { // where geth knows "safe" and "finalized", they are the latest block
+				least = api.Reached()
+			}
 			if err := api.geth.Call(ctx, &header, "eth_getHeaderByNumber", number); err != nil {
 				return 0, err
 			}
@@ -86,5 +90,5 @@ func (api *API) number(ctx context.Context, block *rpc.BlockNumberOrHash) (uint6
 	if header == nil {
 		return 0, jsonrpc.Errorf(jsonrpc.CodeServer, "header not found") // geth's text
 	}
-	return uint64(header.Number), nil
+	return max(least, uint64(header.Number)), nil
 }

@@ -3,27 +3,19 @@ package privateapi
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
-	"github.com/tidwall/gjson"
+	"github.com/ethereum/go-ethereum/rpc"
 
-	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
-	"quorumkit.invalid/rpc/internal/subscription"
 )
 
 // An indexer never returns to a block. So a private URL offers a block only when the node has all the group's events in it.
-
-const (
-	maxWaitingHeads = 10_000      // of one subscription; then its connection is closed
-	headRetry       = time.Second // between attempts to show a header that is held back
-)
 
 // groupView is a view for all results of a URL's group.
 type groupView struct {
@@ -67,13 +59,20 @@ func (u *privateURL) blockNumber(*jsonrpc.Request) (methods.Handler, error) {
 	}, nil
 }
 
-// pinHead is a route that replaces the block "latest" in a request's first parameter with the group's head.
+// pinHead is a route that replaces a name of the latest block in a request's first parameter with the group's head.
 func (u *privateURL) pinHead(req *jsonrpc.Request) (methods.Handler, error) {
 	var params []any
-	if req.FirstParam().Str != "latest" || json.Unmarshal(req.Params, &params) != nil {
+	var named rpc.BlockNumberOrHash
+	if name := req.FirstParam(); !slices.Contains([]string{"latest", "safe", "finalized"}, name.Str) ||
+		json.Unmarshal([]byte(name.Raw), &named) != nil || json.Unmarshal(req.Params, &params) != nil {
 		return nil, nil
 	}
 	return func(ctx context.Context) (any, error) {
+		if req.FirstParam().Str != "latest" {
+			if _, err := u.api.number(ctx, &named); err != nil {
+				return nil, methods.ErrPass // geth says that it has no such block
+			}
+		}
 		head, err := u.head(ctx)
 		if err != nil {
 			return nil, err
@@ -82,79 +81,4 @@ func (u *privateURL) pinHead(req *jsonrpc.Request) (methods.Handler, error) {
 		req.Params, _ = json.Marshal(params)
 		return nil, methods.ErrPass
 	}, nil
-}
-
-// subscribeHeads answers eth_subscribe for newHeads with the headers that eth_getHeaderByHash would return.
-func (api *API) subscribeHeads(req *jsonrpc.Request) (methods.Handler, error) {
-	return func(ctx context.Context) (any, error) {
-		if err := subscription.Check(ctx); err != nil {
-			return nil, err
-		}
-		heads, err := api.geth.Subscribe(ctx, req)
-		if err != nil {
-			return nil, err
-		}
-		u := urlOf(ctx)
-		subscription.Start(ctx, "eth", heads.ID, func(ctx context.Context, notify func(any)) error {
-			return api.streamHeads(context.WithValue(ctx, urlKey{}, u), heads, notify)
-		})
-		return heads.ID, nil
-	}, nil
-}
-
-// streamHeads sends geth's headers in order. They wait in a queue, because geth drops events that are not read in time.
-func (api *API) streamHeads(ctx context.Context, heads *geth.Subscription, notify func(any)) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var mu sync.Mutex
-	var waiting []json.RawMessage
-	arrived := make(chan struct{}, 1)
-	go func() {
-		cancel(heads.Run(ctx, func(event any) {
-			mu.Lock()
-			defer mu.Unlock()
-			if waiting = append(waiting, event.(json.RawMessage)); len(waiting) > maxWaitingHeads {
-				cancel(errors.New("too many blocks wait for their private transactions"))
-			}
-			select {
-			case arrived <- struct{}{}:
-			default:
-			}
-		}))
-	}()
-	for {
-		select {
-		case <-arrived:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-		mu.Lock()
-		headers := waiting
-		waiting = nil
-		mu.Unlock()
-		for _, header := range headers {
-			shown, err := api.awaitHeader(ctx, header)
-			if err != nil {
-				return err
-			}
-			notify(shown)
-		}
-	}
-}
-
-// awaitHeader returns a header as the subscription's URL shows it, once that is possible.
-func (api *API) awaitHeader(ctx context.Context, header json.RawMessage) (any, error) {
-	for {
-		shown, err := api.showBlock(ctx, gjson.ParseBytes(header))
-		if err == nil && shown == nil {
-			return header, nil
-		} else if err == nil {
-			return shown, nil
-		}
-		select {
-		case <-time.After(headRetry):
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
 }

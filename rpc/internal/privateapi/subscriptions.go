@@ -15,8 +15,11 @@ import (
 
 // subscribe answers eth_subscribe for the events that private transactions change.
 func (api *API) subscribe(req *jsonrpc.Request) (methods.Handler, error) {
-	if req.FirstParam().Str == "newHeads" {
-		return api.subscribeHeads(req)
+	switch req.FirstParam().Str {
+	case "newHeads":
+		return api.subscribeShown(req, api.showBlock), nil
+	case "transactionReceipts":
+		return api.subscribeShown(req, api.showReceipts), nil
 	}
 	return api.subscribeLogs(req)
 }

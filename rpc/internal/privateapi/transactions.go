@@ -25,10 +25,11 @@ const payloadHashLength = 64
 
 // awaitAliases returns an error if a hash may be an alias that the node does not know yet, or whose marker geth is fetching again.
 // The plain URL does not wait for groups that are held, as clients also ask there for public transactions that have not arrived.
-func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
+// After a wait, geth may know a hash that it has denied before.
+func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited bool, _ error) {
 	_, hasRun := api.Marker(hash)
 	if !hasRun && api.aliases.Contains(hash) || api.KnowsAllContracts() {
-		return nil
+		return false, nil
 	}
 	enter := func(patience time.Duration) (err error) {
 		if u := urlOf(ctx); u != nil && !hasRun {
@@ -39,13 +40,13 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
 		return err
 	}
 	if ledger.ReasonOf(enter(0)) == "" {
-		return nil
+		return false, nil
 	}
 	var pending *struct{}
 	if err := api.geth.Call(ctx, &pending, "eth_getTransactionByHash", hash); err != nil || pending != nil {
-		return err
+		return true, err
 	}
-	return enter(api.Patience)
+	return true, enter(api.Patience)
 }
 
 // payloadWith returns the payload with a hash. It returns nil only if the gate confirms that it is not missing.
@@ -74,11 +75,13 @@ func (api *API) enterFor(ctx context.Context, tx json.RawMessage) (err error) {
 func (api *API) lookUp(ctx context.Context, method string, hash common.Hash) (result json.RawMessage, isAlias bool, err error) {
 	err = api.geth.Call(ctx, &result, method, hash)
 	if err == nil && string(result) == "null" {
-		if err := api.awaitAliases(ctx, hash); err != nil {
-			return nil, false, err
+		hasWaited, waitErr := api.awaitAliases(ctx, hash)
+		if waitErr != nil {
+			return nil, false, waitErr
 		}
-		if hash, isAlias = api.chainHash(hash); isAlias {
-			err = api.geth.Call(ctx, &result, method, hash)
+		var marker common.Hash
+		if marker, isAlias = api.chainHash(hash); isAlias || hasWaited {
+			err = api.geth.Call(ctx, &result, method, cmp.Or(marker, hash))
 		}
 	}
 	if err != nil || string(result) == "null" {
@@ -110,12 +113,15 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 	if gjson.GetBytes(response, "result").Raw != "null" || req.DecodeParams(&alias) != nil {
 		return response
 	}
-	if err := api.awaitAliases(ctx, alias); err != nil {
+	hasWaited, err := api.awaitAliases(ctx, alias)
+	if err != nil {
 		return req.Response(nil, err)
 	}
 	hasFailed := api.failureOf(ctx, alias) != ""
 	hash, isAlias := api.chainHash(alias)
-	if !isAlias || hasFailed {
+	if !isAlias && hasWaited {
+		return api.askAgain(ctx, req)
+	} else if !isAlias || hasFailed {
 		return response
 	}
 	var public json.RawMessage
@@ -155,9 +161,11 @@ func (api *API) findRawByAlias(ctx context.Context, req *jsonrpc.Request, respon
 	if result := gjson.GetBytes(response, "result").Raw; result != `"0x"` && result != "null" || req.DecodeParams(&alias) != nil {
 		return response
 	}
-	public, _, err := api.lookUp(ctx, "eth_getTransactionByHash", alias)
+	public, isAlias, err := api.lookUp(ctx, "eth_getTransactionByHash", alias)
 	if err != nil {
 		return req.Response(nil, err)
+	} else if public != nil && !isAlias {
+		return api.askAgain(ctx, req)
 	}
 	payload, err := api.payloadOf(ctx, public)
 	if err != nil {

@@ -44,12 +44,11 @@ func amendResult(
 		result := gjson.GetBytes(response, "result")
 		// A node that has had the block must not deny it.
 		if u := urlOf(ctx); result.Raw == "null" && u != nil && unlessPublic(u.api.gate.Enter(ctx, 0, lists, 0)) != nil {
-			var again json.RawMessage
-			_, err := u.api.gate.Enter(ctx, 0, lists, u.api.Patience)
-			if err == nil {
-				err = u.api.geth.Forward(ctx, &again, req)
+			if _, err := u.api.gate.Enter(ctx, 0, lists, u.api.Patience); err != nil {
+				return req.Response(nil, err)
 			}
-			response, result = req.Response(again, err), gjson.ParseBytes(again)
+			response = u.api.askAgain(ctx, req)
+			result = gjson.GetBytes(response, "result")
 		}
 		if result.Type == gjson.Null {
 			return response
@@ -60,6 +59,13 @@ func amendResult(
 		}
 		return req.Response(changed, err)
 	}
+}
+
+// askAgain returns geth's present response to a request that has waited for the end of a repair.
+func (api *API) askAgain(ctx context.Context, req *jsonrpc.Request) []byte {
+	var result json.RawMessage
+	err := api.geth.Forward(ctx, &result, req)
+	return req.Response(result, err)
 }
 
 // showBlock returns a block or header as the request's URL shows it, or nil if geth's is right.
