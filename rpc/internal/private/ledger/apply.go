@@ -74,8 +74,9 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 		return err
 	}
 	needsSnapshot, snapshotErr := r.needsSnapshot(h, change)
+	followsMove, moveErr := r.followsMove(h, step.At)
 	needsAnswer, err := r.followsNotice(h, change.At)
-	if err = cmp.Or(snapshotErr, err); err != nil {
+	if err = cmp.Or(snapshotErr, moveErr, err); err != nil {
 		return err
 	}
 	var received *statedb.ReceivedSnapshot
@@ -84,8 +85,8 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 		step.Cause = statedb.CauseNotice
 	case r.held[wire.PartiesHash(h.Before)].At != 0 || r.changing.Precede(h.Proposal):
 		step.Cause = statedb.CauseGroup
-	case change.Handover != nil && !wire.Overlaps(change.Own, h.Before) && r.changing.HaveBefore(step.At, h.Proposal):
-		step.Cause = statedb.CauseGroup // this node may have had a contract before, and its changes must run in order
+	case change.Handover != nil && !wire.Overlaps(change.Own, h.Before) && (followsMove || r.changing.HaveBefore(step.At, h.Proposal)):
+		step.Cause = statedb.CauseGroup // this node may have had a contract or the chain id before, and their changes must run in order
 	case needsSnapshot && change.Handover == nil:
 		step.Cause, step.Groups = statedb.CauseState, []common.Hash{wire.PartiesHash(h.After())}
 		// A witness needs its own result, in order to sign the snapshot.

@@ -76,6 +76,21 @@ func (i inspection) Promises(own []string, origin common.Hash) (all []Promise, _
 	return all, nil
 }
 
+// followsMove reports whether a change moves a chain id that an earlier one moves too, which waits. The nonces and hashes that the id
+// has had are not known before that has run.
+func (r *blockRun) followsMove(h *statedb.Handover, at wire.Position) (bool, error) {
+	for _, other := range r.changing {
+		if other.At >= at || !h.MovesGroup() || other.Origin == (common.Hash{}) || !r.Registry.IsSameChain(other.Origin, h.Group) {
+			continue
+		}
+		g, err := r.State.Group(wire.PartiesHash(other.Before))
+		if !other.IsNotice() || g.Origin == other.Origin || err != nil { // a notice can name any chain id
+			return true, err
+		}
+	}
+	return false, nil
+}
+
 // claimOf returns the change that may take the chain id of some parties after a state. Its At is zero if there is none.
 func (all waitingChanges) claimOf(r *statedb.Registry, state *statedb.State, parties []string) (FirstWait, error) {
 	for _, change := range all {
