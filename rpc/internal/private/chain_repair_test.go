@@ -6,10 +6,14 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"testing"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/rpctest"
@@ -53,16 +57,9 @@ func wantSameAcrossRepair(t *testing.T, writesLost int, choose func(contract com
 		}
 	}
 
-	for _, stop := range c.stops {
-		stop()
-	}
-	if err := c.chain.Fork(behind.Hash()); err != nil {
-		t.Fatal(err)
-	}
-	c.startWith("A", c.stores["A"])
-	c.until("A sees the short chain", func() bool { return c.nodes["A"].Status().Head == behind.NumberU64() })
+	c.beginRepair(behind)
 	c.until("A refuses", func() bool {
-		c.chain.Rollback() // a repaired geth has an empty pool
+		c.chain.Rollback()
 		isRefused := true
 		for _, answer := range askAll(false) {
 			isRefused = (<-answer).Get("error.data.reason").Str == "syncing" && isRefused
@@ -72,7 +69,7 @@ func wantSameAcrossRepair(t *testing.T, writesLost int, choose func(contract com
 
 	answers := askAll(true)
 	time.Sleep(200 * time.Millisecond) // so that the requests wait at the gate; the test also holds if they come later
-	c.until("geth has the same chain again", func() bool { c.chain.Rollback(); return c.chain.Fork(head.Hash()) == nil })
+	c.moveGethTo(head)
 	brief := func(raw string) string {
 		if list := gjson.Parse(raw); list.IsArray() {
 			return fmt.Sprint(len(list.Array()), " logs")
@@ -162,4 +159,148 @@ func (n *network) gethAsOnBFT() string {
 		}
 	}()
 	return path
+}
+
+func tagsOnlyPair(t *testing.T) (*consortium, *Node) {
+	c := newConsortium(newNetwork(t, ab...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	return c, c.nodes["A"]
+}
+
+// beginRepair restarts A with a geth that has only the blocks up to one.
+func (c *consortium) beginRepair(behind *types.Block) *Node {
+	for _, stop := range c.stops {
+		stop()
+	}
+	lost := c.blocksFrom(behind.NumberU64()+1, c.nodes["A"].Block())
+	c.moveGethTo(behind)
+	c.startWith("A", c.stores["A"])
+	c.until("A sees the short chain", func() bool { return c.nodes["A"].Status().Head == behind.NumberU64() })
+	c.until("the pool is empty, as that of a repaired geth", func() bool {
+		c.chain.Rollback()
+		for _, b := range lost {
+			for _, tx := range b.Transactions() {
+				if found, _, _ := c.chain.Client().TransactionByHash(c.Context(), tx.Hash()); found != nil {
+					return false
+				}
+			}
+		}
+		return true
+	})
+	return c.nodes["A"]
+}
+
+func (c *consortium) moveGethTo(b *types.Block) {
+	c.until("geth is at the block", func() bool { c.chain.Rollback(); return c.chain.Fork(b.Hash()) == nil })
+}
+
+func TestSettledTransactionIsNotUnknownDuringRepairs(t *testing.T) {
+	t.Parallel()
+	for _, store := range []string{"private-state", "chain"} {
+		t.Run(store, func(t *testing.T) {
+			t.Parallel()
+			c, a := tagsOnlyPair(t)
+			c.private(a, 0, nil, box, "B")
+			behind := c.blockAt(c.commit(c.all()...))
+			_, raw := c.signedCounter(a, ab)
+			c.commit(c.all()...)
+			params, paths := fmt.Sprintf(`["%v"]`, crypto.Keccak256Hash(raw)), []string{"/", c.groupAt(a, ab).Path()}
+			if first := c.portOf(a)("quorumkit_transactionStatus", params); first.Get("result.state").Str != "included" {
+				t.Fatal("the scene is wrong:", first.Raw)
+			}
+			if store == "chain" {
+				a = c.beginRepair(behind)
+			} else {
+				c.stops["A"]()
+				if err := os.RemoveAll(c.stores["A"]); err != nil {
+					t.Fatal(err)
+				}
+				a = c.node("A", c.stores["A"]) // the rebuild has not got to the block yet
+				defer a.Close()
+			}
+			urls := OpenURLs(t, a, c.geth, false)
+			for _, path := range paths {
+				if receipt := urls(path)("eth_getTransactionReceipt", params); receipt.Get("error.data.reason").Str != "syncing" {
+					t.Fatal("the scene is wrong:", receipt.Raw)
+				}
+				if now := urls(path)("quorumkit_transactionStatus", params).Get("result.state"); now.Exists() && now.Str != "included" {
+					t.Errorf("at %s the state was included, and is %s", path, now.Str)
+				}
+			}
+		})
+	}
+}
+
+func TestTraceOfAFailedCallIsRefusedDuringAChainRepair(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	_, reverting := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.REVERT), "B")
+	behind := c.blockAt(c.commit(c.all()...))
+	call, _ := c.private(a, 0, &reverting, []byte{1}, "B")
+	withCall := c.blockAt(c.commit(c.all()...))
+	c.commit(c.all()...)
+	params := fmt.Sprintf(`["%v"]`, call)
+	if first := c.portOf(a)("debug_traceTransaction", params); first.Get("result.failed").Raw != "true" {
+		t.Fatal("the scene is wrong:", first.Raw)
+	}
+	a = c.beginRepair(behind)
+	port, answer := OpenURLs(t, a, c.geth, true)("/"), make(chan gjson.Result, 1)
+	go func() { answer <- port("debug_traceTransaction", params) }()
+	time.Sleep(300 * time.Millisecond)
+	c.moveGethTo(withCall) // the repair goes on, and is not at its end
+	// The test's geth has no tracer, and says so. A real one has the marker by now, and traces it as a success.
+	if now := <-answer; now.Get("error.data.reason").Str != "syncing" && now.Get("result.failed").Raw != "true" {
+		t.Errorf("the trace of a failed private call is left to geth: %s", now.Raw)
+	}
+}
+
+func TestNewFilterGivesNoOldEventsAfterAChainRepair(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	_, logging := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0), "B")
+	behind := c.blockAt(c.commit(c.all()...))
+	c.private(a, 0, &logging, []byte{1}, "B")
+	head, group := c.blockAt(c.commit(c.all()...)), c.groupAt(a, ab).Path()
+	query := fmt.Sprintf(`[{"address":"%v","fromBlock":"latest"}]`, logging)
+	if served := c.portOf(a)("eth_getLogs", query); served.Get("result.#").Int() != 1 {
+		t.Fatal("the scene is wrong:", served.Raw)
+	}
+	a = c.beginRepair(behind)
+	urls, ids := OpenURLs(t, a, c.geth, true), map[string]string{}
+	for _, path := range []string{"/", group} {
+		ids[path] = urls(path)("eth_newFilter", query).Get("result").Str
+	}
+	c.moveGethTo(head)
+	c.wait(a, head.NumberU64())
+	for path, id := range ids {
+		if count := urls(path)("eth_getFilterChanges", fmt.Sprintf(`["%s"]`, id)).Get("result.#").Int(); count > 0 {
+			t.Errorf("at %s a filter from latest gives %d events as new that were served before it was made", path, count)
+		}
+	}
+}
+
+func TestLogsUpToLatestHaveWholeBlocks(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	b, code := c.nodes["B"], creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0)
+	_, logging := c.private(a, 0, nil, code, "B")
+	public := crypto.CreateAddress(c.account(1), c.public(1, nil, code).Nonce())
+	first := c.commit(c.all()...)
+	c.stops["A"]()
+	a = c.node("A", c.stores["A"]) // it restarts, so that the request waits at the gate for a moment
+	port, answer := OpenURLs(t, a, c.geth, true)("/"), make(chan gjson.Result, 1)
+	query := fmt.Sprintf(`[{"fromBlock":"0x%x","toBlock":"latest"}]`, first)
+	go func() { answer <- port("eth_getLogs", query) }()
+	time.Sleep(200 * time.Millisecond)
+	c.private(b, 0, &logging, []byte{1}, "A")
+	c.public(1, &public, nil)
+	last := c.commit(b)
+	c.start(a)
+	early := <-answer
+	c.wait(a, last)
+	if later := port("eth_getLogs", query); later.Get("result.#").Int() != 2 {
+		t.Fatal("the scene is wrong:", later.Raw)
+	} else if early.Get("result.#").Int() == 1 {
+		t.Errorf("block %d had the logs %s, and has %s", last, early.Get("result.#.logIndex").Raw, later.Get("result.#.logIndex").Raw)
+	}
 }

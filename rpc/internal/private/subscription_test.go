@@ -34,9 +34,7 @@ func (n *network) subscribeAt(x *Node, path, params string) (gjson.Result, chan 
 // The marker of a call that reverts has a successful public receipt.
 func TestSubscribedReceiptsAreThoseOfRequests(t *testing.T) {
 	t.Parallel()
-	c := newConsortium(newNetwork(t, ab...).upgrade(), 0)
-	c.awaitTagsOnly(c.all()...)
-	a := c.nodes["A"]
+	c, a := tagsOnlyPair(t)
 	_, reverting := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.REVERT), "B")
 	_, logging := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0), "B")
 	c.commit(c.all()...)

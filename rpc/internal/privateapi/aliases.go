@@ -1,13 +1,16 @@
 package privateapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 // A signer knows its transaction by another hash than the chain does: the alias. Several nodes can each send a marker for the same
@@ -25,20 +28,20 @@ func (api *API) chainHash(alias common.Hash) (common.Hash, bool) {
 }
 
 // failureOf returns the reason if this node's marker for an alias has run without using the nonce, and no other marker has used it.
-func (api *API) failureOf(ctx context.Context, alias common.Hash) string {
+func (api *API) failureOf(ctx context.Context, alias common.Hash) (string, error) {
 	marker, isSent := api.aliases.Get(alias)
 	if _, hasRun := api.Marker(alias); hasRun || !isSent {
-		return ""
+		return "", nil
 	}
 	var public json.RawMessage
 	if err := api.geth.Call(ctx, &public, "eth_getTransactionReceipt", marker); err != nil || string(public) == "null" {
-		return ""
+		return "", err
 	}
-	receipt, _, _ := api.privateResult(ctx, public)
+	receipt, _, err := api.privateResult(ctx, public)
 	if _, hasRun := api.Marker(alias); hasRun || receipt == nil || len(receipt.Signed) > 0 { // it has used the nonce
-		return ""
+		return "", err
 	}
-	return api.WithNames(receipt.Reason) + "; its nonce is not used"
+	return api.WithNames(receipt.Reason) + "; its nonce is not used", nil
 }
 
 // statusByAlias lets quorumkit_transactionStatus answer for an alias with the state of its marker.
@@ -47,23 +50,32 @@ func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
 	if req.DecodeParams(&alias) != nil {
 		return nil, nil
 	}
-	marker, isAlias := api.chainHash(alias)
-	if !isAlias {
-		return nil, nil
-	}
 	return func(ctx context.Context) (any, error) {
-		if reason := api.failureOf(ctx, alias); reason != "" {
-			return map[string]any{"hash": marker, "state": "dropped", "reason": reason}, nil
+		status, err := api.statusOf(ctx, alias)
+		if err != nil || gjson.GetBytes(jsonrpc.Marshal(status), "state").Str != "unknown" {
+			return status, err
 		}
-		marker, _ := api.chainHash(alias)
-		return api.outbox.Status(ctx, marker)
+		// An application sends a payment again that the node does not know, so a node that is behind must not say that.
+		if hasWaited, err := api.awaitAliases(ctx, alias); !hasWaited || err != nil {
+			return status, err
+		}
+		return api.statusOf(ctx, alias)
 	}, nil
+}
+
+func (api *API) statusOf(ctx context.Context, alias common.Hash) (any, error) {
+	reason, err := api.failureOf(ctx, alias)
+	marker, _ := api.chainHash(alias)
+	if reason != "" || ledger.ReasonOf(err) != "" {
+		return map[string]any{"hash": marker, "state": "dropped", "reason": reason}, err
+	}
+	return api.outbox.Status(ctx, cmp.Or(marker, alias))
 }
 
 // sendSync answers eth_sendRawTransactionSync for an alias. It fails like a transaction that was dropped if the marker does nothing.
 func (api *API) sendSync(req *jsonrpc.Request, alias common.Hash, send func(context.Context) (common.Hash, error)) (methods.Handler, error) {
 	outcome := func(ctx context.Context, alias common.Hash) (any, error) {
-		if reason := api.failureOf(ctx, alias); reason != "" {
+		if reason, _ := api.failureOf(ctx, alias); reason != "" { // receiptOf meets the same refusal
 			return &jsonrpc.Error{Code: jsonrpc.CodeServer, Message: "the transaction was dropped: " + reason, Data: alias}, nil
 		}
 		return api.receiptOf(ctx, alias)

@@ -2,6 +2,7 @@ package privateapi
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -49,6 +50,9 @@ func hasNotRun(err error) bool {
 	return reason == ledger.ReasonSyncing || reason == ledger.ReasonFailed
 }
 
+// namesOfLatest has the names of the latest block. Not every consensus has the last two.
+var namesOfLatest = []rpc.BlockNumber{rpc.LatestBlockNumber, rpc.SafeBlockNumber, rpc.FinalizedBlockNumber}
+
 // latest returns the number of the latest block. It never goes back during a repair, or a request that waits at the gate for the end
 // of that would be answered from an old block.
 func (api *API) latest(ctx context.Context) (uint64, error) {
@@ -79,7 +83,7 @@ func (api *API) number(ctx context.Context, block *rpc.BlockNumberOrHash) (uint6
 		case number >= 0 && uint64(number) <= api.Block():
 			return uint64(number), nil
 		default:
-			if number < 0 { // where geth knows "safe" and "finalized", they are the latest block
+			if slices.Contains(namesOfLatest, number) {
 				least = api.Reached()
 			}
 			if err := api.geth.Call(ctx, &header, "eth_getHeaderByNumber", number); err != nil {

@@ -62,14 +62,13 @@ func (u *privateURL) blockNumber(*jsonrpc.Request) (methods.Handler, error) {
 // pinHead is a route that replaces a name of the latest block in a request's first parameter with the group's head.
 func (u *privateURL) pinHead(req *jsonrpc.Request) (methods.Handler, error) {
 	var params []any
-	var named rpc.BlockNumberOrHash
-	if name := req.FirstParam(); !slices.Contains([]string{"latest", "safe", "finalized"}, name.Str) ||
-		json.Unmarshal([]byte(name.Raw), &named) != nil || json.Unmarshal(req.Params, &params) != nil {
+	var tag rpc.BlockNumber
+	if tag.UnmarshalJSON([]byte(req.FirstParam().Raw)) != nil || !slices.Contains(namesOfLatest, tag) || json.Unmarshal(req.Params, &params) != nil {
 		return nil, nil
 	}
 	return func(ctx context.Context) (any, error) {
-		if req.FirstParam().Str != "latest" {
-			if _, err := u.api.number(ctx, &named); err != nil {
+		if tag != rpc.LatestBlockNumber {
+			if _, err := u.api.number(ctx, &rpc.BlockNumberOrHash{BlockNumber: &tag}); err != nil {
 				return nil, methods.ErrPass // geth says that it has no such block
 			}
 		}

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"maps"
 	"math/big"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -55,6 +57,9 @@ func (api *API) mergedLogs(ctx context.Context, req *jsonrpc.Request, query *fil
 	if err != nil {
 		return nil, advisePublic(ctx, err)
 	}
+	if _, err := api.gate.Enter(ctx, to, lists, 0); err == nil { // otherwise geth may lack that block, and only public logs were asked for
+		pinRange(req, query, from, to)
+	}
 	if from < to && limit > 0 && len(private) > limit {
 		return nil, geth.TooManyLogs(limit, from, private[limit].BlockNumber)
 	}
@@ -72,6 +77,24 @@ func (api *API) mergedLogs(ctx context.Context, req *jsonrpc.Request, query *fil
 		return nil, err
 	}
 	return mergeLogs(public, private), nil
+}
+
+// pinRange gives a query the numbers of the blocks that it names as the latest. geth may have a newer one by now, and would list that
+// without its private logs.
+func pinRange(req *jsonrpc.Request, query *filters.FilterCriteria, from, to uint64) {
+	var params []map[string]any
+	if query.BlockHash != nil || json.Unmarshal(req.Params, &params) != nil || len(params) != 1 || params[0] == nil {
+		return
+	}
+	pin := func(name string, given *big.Int, number uint64) {
+		if given == nil || slices.Contains(namesOfLatest, rpc.BlockNumber(given.Int64())) {
+			maps.DeleteFunc(params[0], func(key string, _ any) bool { return strings.EqualFold(key, name) }) // geth ignores the case
+			params[0][name] = hexutil.Uint64(number)
+		}
+	}
+	pin("fromBlock", query.FromBlock, from)
+	pin("toBlock", query.ToBlock, to)
+	req.Params, _ = json.Marshal(params)
 }
 
 // blockOf returns the block of one of geth's logs, receipts or transactions.
@@ -204,7 +227,14 @@ func (api *API) newLogCursor(ctx context.Context, query *filters.FilterCriteria)
 	if _, err := viewedChain(ctx); err != nil {
 		return nil, err
 	}
+	reached := api.Reached()
 	head, err := api.geth.BlockNumber(ctx)
+	if err == nil && head < reached { // the blocks of a repair are no new ones
+		scope := ledger.Scope{Addresses: query.Addresses, AllGroups: len(query.Addresses) == 0}
+		if err = unlessPublic(api.gate.Enter(ctx, 0, scope, api.Patience)); err == nil {
+			head, err = api.geth.BlockNumber(ctx)
+		}
+	}
 	next := head + 1
 	if first := query.FromBlock; first != nil && first.Sign() > 0 {
 		next = max(next, first.Uint64())

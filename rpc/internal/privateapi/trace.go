@@ -19,6 +19,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -34,7 +35,9 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 	}
 	return func(ctx context.Context) (any, error) {
 		public, _, err := api.lookUp(ctx, "eth_getTransactionReceipt", hash)
-		if public == nil || err != nil {
+		if ledger.ReasonOf(err) != "" {
+			return nil, err
+		} else if public == nil || err != nil {
 			return nil, methods.ErrPass
 		}
 		receipt, view, err := api.privateResult(ctx, public)

@@ -117,11 +117,11 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 	if err != nil {
 		return req.Response(nil, err)
 	}
-	hasFailed := api.failureOf(ctx, alias) != ""
+	failure, _ := api.failureOf(ctx, alias) // the transaction is described while its result is not known
 	hash, isAlias := api.chainHash(alias)
 	if !isAlias && hasWaited {
 		return api.askAgain(ctx, req)
-	} else if !isAlias || hasFailed {
+	} else if !isAlias || failure != "" {
 		return response
 	}
 	var public json.RawMessage
