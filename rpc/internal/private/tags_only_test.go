@@ -409,7 +409,6 @@ func TestRepairFixesAGroupThatAnOldFilledTransactionHasSplit(t *testing.T) {
 func TestOutsidersProposalIsNoPastOfAGroup(t *testing.T) {
 	t.Parallel()
 	n, a, c, d := newKeyInOldNetwork(t)
-	acd := []string{"A", "C", "D"}
 	_, planted := n.force(d, 1, wire.Transaction{Data: box, Parties: acd})
 	n.commit(a, c, d)
 	p := &wire.Proposal{Contracts: []common.Address{planted}, Before: acd, Leave: []wire.Departure{{Party: "D"}}}

@@ -102,6 +102,11 @@ func (k *Keeper) AnswerNotice(ctx context.Context, address common.Address, accep
 // counts, so the other is sent again.
 func (k *Keeper) publishAnswer(ctx context.Context, n statedb.Notice, kind uint8) (*common.Hash, error) {
 	answer := wire.Motion{Decision: *n.Content(), Parties: n.Motion.Parties}
+	if present := k.manager.LastIdentity().Keys[:1]; !wire.Overlaps(present, answer.Parties) { // see Registry.trusted
+		answer = *k.chain.NewMotion(answer.Decision, wire.Union(answer.Parties, present), n.Motion.Flagged(wire.FlagAbsent))
+		answer.SetFlag(wire.FlagBefore, n.Motion.Flagged(wire.FlagBefore))
+		answer.SetFlag(wire.FlagAfter, n.Motion.Flagged(wire.FlagAfter))
+	}
 	own, latest := &answer.Decision, func() wire.Decision { return k.Registry.AnswerTo(n.Content().Change) }
 	own.Kind, own.Number = kind, uint64(n.At)
 	for {

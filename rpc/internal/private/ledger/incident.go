@@ -47,6 +47,14 @@ func (x *Executor) Acknowledge(ctx context.Context, id common.Hash) (bool, error
 	return false, err
 }
 
+// noteRetiredSignature reports a decision that this node ignores, and that its other parties count.
+func (x *Executor) noteRetiredSignature(d *wire.Decided) error {
+	text := fmt.Sprintf("the decision in %v has the signature of a key that this node has replaced, so it counts only on the other "+
+		"nodes of %s, whose results may differ from block %d on: have this node removed from their contracts, and added again",
+		d.Transaction, x.Manager.ListNames(d.Motion.Parties), d.At.Block())
+	return x.note(statedb.Incident{Kind: IncidentRewritten, Block: d.At.Block(), Transaction: d.Transaction, Sender: d.Own[0], Text: text})
+}
+
 // noteLeftOut reports new contracts of other members that lack a party of always_for. Each member applies that setting itself.
 func (x *Executor) noteLeftOut(r *blockRun, before *statedb.StoredBlock) error {
 	identity := x.Manager.LastIdentity()

@@ -180,14 +180,17 @@ func (x *Executor) forgetDecisions(after uint64) error {
 // admit checks a record whole. Verifying it takes time for each party that it names, so that comes last.
 func (x *Executor) admit(ctx context.Context, d *wire.Decided) (bool, error) {
 	trusted, hasEffect := x.Registry.WouldCount(d)
-	if !hasEffect || trusted.IsNotice() && !x.mayConcernContracts(d) {
+	isIgnored := !hasEffect && d.At.Block() > x.lastServed.Number && x.Registry.CountsOnlyElsewhere(d)
+	if !isIgnored && (!hasEffect || trusted.IsNotice() && !x.mayConcernContracts(d)) {
 		return false, nil
 	}
 	if isOfThisChain, err := x.Chain.IsOfThisChain(ctx, d.Content()); !isOfThisChain || err != nil {
 		return false, err
 	}
 	verified, err := x.Manager.OpenRecord(ctx, d.Record)
-	if verified != nil {
+	if verified != nil && isIgnored {
+		return false, x.noteRetiredSignature(d)
+	} else if verified != nil {
 		d.Secret, d.Record = verified.Secret, nil
 	}
 	return verified != nil, err

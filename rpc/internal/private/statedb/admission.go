@@ -55,8 +55,8 @@ func (r *Registry) WouldCount(d *wire.Decided) (*wire.Decided, bool) {
 }
 
 // trusted returns a decision without the signatures of this node's retired keys, unless a later key of its own has signed too. A
-// vote has that key as a further party, which is taken out here. On its own node it stays a signer, and so has a count of votes that
-// the thief of a retired key cannot disturb.
+// vote or an answer has that key as a further party, which is taken out here. On its own node it stays a signer, and so has a count of
+// votes that the thief of a retired key cannot disturb.
 func (r *Registry) trusted(given *wire.Decided) *wire.Decided {
 	d := *given
 	if !wire.Overlaps(d.Signers, r.notRetired(d.Own)) {
@@ -69,5 +69,18 @@ func (r *Registry) trusted(given *wire.Decided) *wire.Decided {
 		d.Motion.Parties, d.Signers = wire.Without(d.Motion.Parties, later...), wire.Without(d.Signers, wire.Without(later, d.Own...)...)
 		d.Content().Flags = slices.DeleteFunc(slices.Clone(d.Content().Flags), func(flags byte) bool { return flags&wire.FlagAfter != 0 })
 	}
+	if kind := d.Content().Kind; kind == wire.Acceptance || kind == wire.Objection {
+		const inChange = wire.FlagBefore | wire.FlagAfter
+		d.Motion.Parties = d.Motion.Flagged(inChange)
+		d.Content().Flags = slices.DeleteFunc(slices.Clone(d.Content().Flags), func(flags byte) bool { return flags&inChange == 0 })
+	}
 	return &d
+}
+
+// CountsOnlyElsewhere reports whether the next decision would count but for a retired key. The other parties do not see the retirement.
+func (r *Registry) CountsOnlyElsewhere(d *wire.Decided) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	isCommon := d.Content().Kind <= wire.HandedOver && !wire.IsSubset(d.Signers, d.Own)
+	return isCommon && d.IsOwn() && !r.trusted(d).IsOwn() && r.admits(d)
 }
