@@ -83,8 +83,9 @@ func (r *blockRun) followsMove(h *statedb.Handover, at wire.Position) (bool, err
 		if other.At >= at || !h.MovesGroup() || other.Origin == (common.Hash{}) || !r.Registry.IsSameChain(other.Origin, h.Group) {
 			continue
 		}
-		g, err := r.State.Group(wire.PartiesHash(other.Before))
-		if !other.IsNotice() || g.Origin == other.Origin || err != nil { // a notice can name any chain id
+		// A change that another has overtaken, or a false notice, can name an id that its group does not have.
+		isComing := !other.IsNotice() && !wire.Overlaps(r.manager.LastIdentity().Keys, other.Before)
+		if g, err := r.State.Group(wire.PartiesHash(other.Before)); isComing || g.Origin == other.Origin || err != nil {
 			return true, err
 		}
 	}
