@@ -1,12 +1,12 @@
 package private
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
 	"net"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,7 +39,7 @@ func wantSameAcrossRepair(t *testing.T, writesLost int, choose func(contract com
 	}
 	head, behind := c.blockAt(blocks[3]), c.blockAt(blocks[3-writesLost])
 	questions, path := choose(contract, write, head.NumberU64()), c.groupAt(a, ab).Path()
-	socket := c.gethAsOnBFT()
+	socket := c.gethReplacing(`"safe"`, `"latest"`, `"finalized"`, `"latest"`) // as on bft
 	askAll := func(waits bool) (answers []chan gjson.Result) {
 		urls := OpenURLs(t, c.nodes["A"], socket, waits)
 		for _, q := range questions {
@@ -125,9 +125,9 @@ func TestLogsOfAFixedRangeStayAtTheEndOfAChainRepair(t *testing.T) {
 	})
 }
 
-// gethAsOnBFT returns a socket of the test's geth at which "safe" and "finalized" are the latest block, as docs/reference/gas.md says.
-func (n *network) gethAsOnBFT() string {
-	path := rpctest.SocketPath(n.T, "bft.ipc")
+// gethReplacing returns a socket of the test's geth at which some texts of the requests are replaced, each by the one after it.
+func (n *network) gethReplacing(pairs ...string) string {
+	path := rpctest.SocketPath(n.T, "other.ipc")
 	listener, err := net.Listen("unix", path)
 	if err != nil {
 		n.Fatal(err)
@@ -152,8 +152,7 @@ func (n *network) gethAsOnBFT() string {
 					if err != nil {
 						return
 					}
-					text := bytes.ReplaceAll(buffer[:size], []byte(`"safe"`), []byte(`"latest"`))
-					server.Write(bytes.ReplaceAll(text, []byte(`"finalized"`), []byte(`"latest"`)))
+					io.WriteString(server, strings.NewReplacer(pairs...).Replace(string(buffer[:size])))
 				}
 			}()
 		}

@@ -139,6 +139,17 @@ type served struct {
 }
 
 func init() {
+	private.OpenURLsWith = func(t *testing.T, x *private.Node, client *geth.Client, box *outbox.Outbox) func(string) private.Port {
+		table := methods.NewTable(client, true)
+		box.Register(table)
+		api := privateapi.New(x, client, box)
+		api.Patience = 0
+		api.Register(table)
+		s := served{private.Scene{}, api, func(path string) *methods.Table { return privateapi.TableAt(path, table, api) }}
+		return func(path string) private.Port {
+			return func(method, params string) gjson.Result { return s.answer(path, method, params) }
+		}
+	}
 	private.TableAt = func(t *testing.T, x *private.Node, socket, path string) *methods.Table {
 		return serveScene(t, private.Scene{Node: x, Geth: socket}).tableAt(path)
 	}

@@ -52,10 +52,10 @@ func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
 	}
 	return func(ctx context.Context) (any, error) {
 		status, err := api.statusOf(ctx, alias)
-		if err != nil || gjson.GetBytes(jsonrpc.Marshal(status), "state").Str != "unknown" {
+		if state := gjson.GetBytes(jsonrpc.Marshal(status), "state").Str; err != nil || state != "unknown" && !(state == "dropped" && api.aliases.Contains(alias)) {
 			return status, err
 		}
-		// An application sends a payment again that the node does not know, so a node that is behind must not say that.
+		// An application sends a payment again that the node does not know or has dropped, so a node that is behind must not say that.
 		if hasWaited, err := api.awaitAliases(ctx, alias); !hasWaited || err != nil {
 			return status, err
 		}

@@ -161,7 +161,9 @@ func (api *API) privateGroups(req *jsonrpc.Request) (methods.Handler, error) {
 			fields, next := api.groupFields(g), g.FirstNonce
 			contracts, isFinal := api.GroupFacts(g.Parties)
 			if account != nil {
-				if next, err = view.GroupNonce(g.Parties, *account, view.Block); err != nil {
+				if _, err := api.gate.Enter(ctx, view.Block, ledger.Scope{Parties: g.Parties, OnlyNonces: true}, 0); err != nil {
+					return nil, err
+				} else if next, err = view.GroupNonce(g.Parties, *account, view.Block); err != nil {
 					return nil, err
 				}
 				fields["sent"] = next - g.FirstNonce

@@ -1,8 +1,10 @@
 package privateapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -100,6 +102,21 @@ func (api *API) privateReceipt(ctx context.Context, public json.RawMessage) (any
 		return nil, err
 	}
 	return api.showReceipt(ctx, public, receipt)
+}
+
+// amendBlockReceipts amends eth_getBlockReceipts. The pending block has not run, so each of its markers would show a success.
+func (api *API) amendBlockReceipts(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
+	if req.FirstParam().Str != "pending" && req.FirstParam().Get("blockNumber").Str != "pending" {
+		return amendResult(api.blockReceipts)(ctx, req, response, start)
+	}
+	for _, receipt := range gjson.GetBytes(response, "result").Array() {
+		hash, to := hashAndRecipient(json.RawMessage(receipt.Raw))
+		if isMarked, err := api.hasHashAsData(ctx, hash); isMarked || to == wire.MarkerAddress || err != nil {
+			return req.Response(nil, cmp.Or(err, refuse("the pending block may have private transactions, which have not run: ask for "+
+				"the latest block, or ask at /public")))
+		}
+	}
+	return response
 }
 
 // blockReceipts returns geth's result of eth_getBlockReceipts as the request's URL shows it.

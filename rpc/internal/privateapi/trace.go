@@ -43,8 +43,10 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 		receipt, view, err := api.privateResult(ctx, public)
 		if err != nil {
 			return nil, err
-		} else if receipt == nil || view == nil {
+		} else if receipt == nil {
 			return nil, methods.ErrPass
+		} else if view == nil || receipt.Reason != "" && receipt.GasUsed == 0 { // an empty trace would look like a success
+			return nil, refuse("the transaction has failed without running: %s", api.WithNames(receipt.Reason))
 		}
 		return api.trace(ctx, &config, placeOf(receipt, hash), func(ctx context.Context, hooks *tracing.Hooks) error {
 			return view.Trace(ctx, receipt.Block, map[common.Hash]*tracing.Hooks{receipt.Transaction: hooks})
@@ -75,6 +77,9 @@ func (u *privateURL) traceBlock(req *jsonrpc.Request) (methods.Handler, error) {
 		if err != nil {
 			return nil, err
 		} else if len(calls) == 0 {
+			if _, isNumber := block.Number(); isNumber { // geth may have a newer latest block by now
+				req.Params = jsonrpc.Marshal([]any{hexutil.Uint64(number), options})
+			}
 			return nil, methods.ErrPass
 		}
 		var traces []any

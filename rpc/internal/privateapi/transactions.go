@@ -28,7 +28,8 @@ const payloadHashLength = 64
 // After a wait, geth may know a hash that it has denied before.
 func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited bool, _ error) {
 	_, hasRun := api.Marker(hash)
-	if !hasRun && api.aliases.Contains(hash) || api.KnowsAllContracts() {
+	// If this node's marker was dropped, the transaction may have run with another party's.
+	if marker, isSent := api.aliases.Get(hash); !hasRun && isSent && api.outbox.Has(marker) || api.KnowsAllContracts() {
 		return false, nil
 	}
 	enter := func(patience time.Duration) (err error) {

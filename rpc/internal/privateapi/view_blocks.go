@@ -30,7 +30,7 @@ func (api *API) registerBlocks(table *methods.Table) {
 	for _, name := range []string{"eth_getBlockByNumber", "eth_getBlockByHash", "eth_getHeaderByNumber", "eth_getHeaderByHash"} {
 		table.Add(name, methods.Method{Amend: amendResult(api.showBlock), Private: true})
 	}
-	table.Add("eth_getBlockReceipts", methods.Method{Amend: amendResult(api.blockReceipts), Private: true})
+	table.Add("eth_getBlockReceipts", methods.Method{Amend: api.amendBlockReceipts, Private: true})
 	for _, name := range []string{"eth_getRawTransactionByHash", "debug_getRawTransaction"} {
 		table.Add(name, methods.Method{Amend: api.findRawByAlias, Private: true})
 	}
