@@ -2,10 +2,14 @@ package private
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/common"
+
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
@@ -90,4 +94,80 @@ func TestOpeningThatIsKeptUntilAfterARetirementIsReported(t *testing.T) {
 		t.Error("N reports", found)
 	}
 	c.wantNoAlarm(a)
+}
+
+var adn = []string{"A", "D", "N"}
+
+// backWithANewKey has A and D remove C, whose key has left, and add its node again with the key N. The chain id moves both times.
+func backWithANewKey(t *testing.T) (c *consortium, g *statedb.Group, contract common.Address) {
+	c = beforeNextKey(t)
+	a, d := c.nodes["A"], c.nodes["D"]
+	_, contract = c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("C", contract)) // so both groups of C's node get the id by a change, and rank alike
+	c.commit(c.all()...)
+	g = c.groupAt(a, acd)
+	c.takeAway("C")
+	c.edit("C", hasLeft, a, d)
+	c.change(c.nodes, "A", removing("C", contract))
+	c.retireC()
+	c.change(c.nodes, "A", adding("N", contract))
+	c.untilFree(c.all()...)
+	c.commit(c.all()...)
+	if c.groupAt(c.nodes["N"], adn).Path() != g.Path() {
+		t.Fatal("setup: the chain id has not moved")
+	}
+	return c, g, contract
+}
+
+// deliverToFormerKey has D give N the one payload that has a signed transaction for the group of C.
+func (c *consortium) deliverToFormerKey(signed []byte) {
+	c.edit("N", func(m *fakeManager) {
+		for hash, payload := range c.managers["D"].payloads {
+			if t := wire.Decode(payload.Payload); t != nil && slices.Equal(t.Signed, signed) && slices.Equal(t.Parties, acd) {
+				m.take([]byte(hash), payload)
+			}
+		}
+	})
+}
+
+// A user gives D a transaction for the present group. D first sends it to the group of the former key, which has the same id on N.
+func TestFormerKeysGroupTakesNoHashOfThePresentOne(t *testing.T) {
+	t.Parallel()
+	c, g, contract := backWithANewKey(t)
+	signed, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 5))
+	c.sendUnchecked(c.nodes["D"], wire.Transaction{Signed: signed, Parties: acd})
+	c.commit(c.all()...)
+	c.deliverToFormerKey(signed)
+	c.untilFree(c.all()...)
+	c.relay(c.nodes["A"], signed, adn)
+	c.commit(c.all()...)
+	c.wantValue(contract, 0, 5, c.nodes["A"], c.nodes["N"])
+	for _, path := range []string{"/", g.Path()} {
+		if atA, atN := c.receiptText("A", path, hash), c.receiptText("N", path, hash); atA != atN {
+			t.Errorf("at %s the receipt is %q on A, and %q on N; incidents: %v", path, atA, atN, c.nodes["N"].Status().Incidents)
+		}
+	}
+}
+
+// The same with a creation, whose first payload D delivers only after N has served the creation in the present group.
+func TestFormerKeysGroupUndoesNoCreationOfThePresentOne(t *testing.T) {
+	t.Parallel()
+	c, g, _ := backWithANewKey(t)
+	n := c.nodes["N"]
+	signed, hash := c.signWith(g.ChainID, g.FirstNonce, nil, box)
+	c.sendUnchecked(c.nodes["D"], wire.Transaction{Signed: signed, Parties: acd}) // it does not reach N yet
+	c.commit(c.all()...)
+	marker := c.relay(c.nodes["A"], signed, adn)
+	c.commit(c.all()...)
+	served := c.receiptText("N", g.Path(), hash)
+	if status := c.statusAt(c.portOf(n), marker); status != "0x1" || served != c.receiptText("A", g.Path(), hash) || len(n.Status().Held) != 1 {
+		t.Fatal("setup: ", status, served, n.Status().Held)
+	}
+	c.deliverToFormerKey(signed)
+	c.until("the payload has run", func() bool { return len(n.CurrentHolds()) == 0 })
+	c.commit(c.all()...)
+	if now := c.receiptText("N", g.Path(), hash); now != served || len(n.Status().Incidents) > 0 {
+		t.Errorf("N has served %q, and now serves %q; incidents: %v", served, now, n.Status().Incidents)
+	}
 }

@@ -80,12 +80,18 @@ func (i inspection) Promises(own []string, origin common.Hash) (all []Promise, _
 // has had are not known before that has run.
 func (r *blockRun) followsMove(h *statedb.Handover, at wire.Position) (bool, error) {
 	for _, other := range r.changing {
-		if other.At >= at || !h.MovesGroup() || other.Origin == (common.Hash{}) || !r.Registry.IsSameChain(other.Origin, h.Group) {
+		if other.At >= at || !h.MovesGroup() || other.Origin == (common.Hash{}) {
+			continue
+		} else if r.Registry.LeavesBehind(other.At, h.Group) {
+			return true, nil
+		} else if !r.Registry.IsSameChain(other.Origin, h.Group) {
 			continue
 		}
 		// A change that another has overtaken, or a false notice, can name an id that its group does not have.
+		group := wire.PartiesHash(other.Before)
 		isComing := !other.IsNotice() && !wire.Overlaps(r.manager.LastIdentity().Keys, other.Before)
-		if g, err := r.State.Group(wire.PartiesHash(other.Before)); isComing || g.Origin == other.Origin || err != nil {
+		lacksCheckpoint := r.held[group].At != 0 && !r.Registry.Standing(group).NeedsTagsIn(r.held[group].At.Block())
+		if g, err := r.State.Group(group); isComing || lacksCheckpoint || g.Origin == other.Origin || err != nil {
 			return true, err
 		}
 	}

@@ -1,6 +1,7 @@
 package statedb
 
 import (
+	"errors"
 	"fmt"
 	"math/big"
 
@@ -23,6 +24,9 @@ func (r *Results) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) 
 	sender, nonce, refusal := t.Signer(g.ChainID(chainID))
 	if refusal != nil {
 		return refusal, nil
+	}
+	if hasPassedOn, err := s.registry.hasPassedOn(s, g, t.Parties); hasPassedOn || err != nil {
+		return errors.New("the chain id has gone to other parties"), err
 	}
 	// The chain has checked the marker's nonce, so a transaction with the same sender and nonce needs no counter.
 	if sender != t.From || nonce != t.Nonce {

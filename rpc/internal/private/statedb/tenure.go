@@ -114,6 +114,13 @@ func (r *Registry) wasLeftBehind(g Lineage, block uint64) bool {
 	return slices.ContainsFunc(r.StepsIn(block), func(d *wire.Decided) bool { return leftBehindBy(d) == g })
 }
 
+// LeavesBehind reports whether the change at a step would give an origin's chain id to its former parties.
+func (r *Registry) LeavesBehind(step wire.Position, origin common.Hash) bool {
+	return slices.ContainsFunc(r.StepsIn(step.Block()), func(d *wire.Decided) bool {
+		return DecidedChange{Decided: d}.Step() == step && r.IsSameChain(leftBehindBy(d).Origin, origin)
+	})
+}
+
 // MayStillLeaveBehind reports whether a change on the chain would give an origin's chain id to former parties with one of some keys, and
 // has not done so after a state. It may wait, or be a notice. This needs only its record, as a party can withhold the text.
 func (r *Registry) MayStillLeaveBehind(s *State, own []string, origin common.Hash) (bool, error) {
@@ -176,6 +183,17 @@ func (r *Registry) Holders(s *State, origin common.Hash) (groups []common.Hash, 
 func (r *Registry) HasLost(s *State, g Lineage) (bool, error) {
 	all, err := r.claims(s, g.Origin)
 	return slices.ContainsFunc(all, func(t Tenure) bool { return t.Group == g.Parties && t.IsOpen && r.isOutranked(t, all, s.Block) }), err
+}
+
+// hasPassedOn reports whether the chain id of a retired key's group has come to this node again. That key has then missed the change
+// which took the id from its group.
+func (r *Registry) hasPassedOn(s *State, g Lineage, parties []string) (bool, error) {
+	if !r.WasRetiredBefore(parties, s.Block+1) {
+		return false, nil
+	}
+	all, err := r.claims(s, g.Origin)
+	own := slices.IndexFunc(all, func(t Tenure) bool { return t.Group == g.Parties })
+	return slices.ContainsFunc(all[:max(own, 0)], func(later Tenure) bool { return r.rank(later) == rankTagged }), err
 }
 
 // EachClaimant visits the groups with one of some keys that have an origin's chain id, and have not lost it.
