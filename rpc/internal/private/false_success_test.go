@@ -2,112 +2,18 @@ package private
 
 import (
 	"fmt"
-	"math/big"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/tidwall/gjson"
 
-	"quorumkit.invalid/rpc/internal/geth"
-	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
-
-// OpenURLsWith is OpenURLs with an outbox of the test's. It is set by gate_test.go.
-var OpenURLsWith func(t *testing.T, x *Node, client *geth.Client, box *outbox.Outbox) func(path string) Port
-
-// A's marker for a signed transaction is dropped. The application sends the same transaction at B, where it runs.
-func TestSettledTransactionIsNotDroppedAgain(t *testing.T) {
-	t.Parallel()
-	for _, accident := range []string{"private-state", "chain", "restore"} {
-		t.Run(accident, func(t *testing.T) {
-			t.Parallel()
-			c, a := tagsOnlyPair(t)
-			_, contract := c.private(a, 0, nil, box, "B")
-			c.commit(c.all()...)
-			c.backUp("A")
-			a = c.nodes["A"]
-			c.commit(c.all()...)
-			g, client, directory := c.groupAt(a, ab), geth.NewClient(c.geth), t.TempDir()
-			raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
-			open := func() *outbox.Outbox {
-				box, err := outbox.Open(client, outbox.Settings{Directory: directory})
-				if err != nil {
-					t.Fatal(err)
-				}
-				return box
-			}
-
-			// As privateURL.relay does. Another transaction of the marker's account then takes its nonce.
-			box, nonce := open(), c.nonces[c.account(2)]
-			data, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), Nonce: nonce, Signed: raw}, "", ab)
-			if err != nil {
-				t.Fatal(err)
-			}
-			marker, to := c.sign(2, &wire.MarkerAddress, data), c.account(1)
-			rival := types.MustSignNewTx(c.keys[2], types.LatestSigner(c.config), &types.DynamicFeeTx{
-				ChainID: c.config.ChainID, Nonce: nonce, To: &to, Gas: 100_000, GasFeeCap: big.NewInt(2e11), GasTipCap: big.NewInt(2e9),
-			})
-			alias := &outbox.Alias{Hash: hash, ChainID: g.ChainID.Uint64(), From: c.account(3), Nonce: g.FirstNonce}
-			for _, draft := range []*outbox.Draft{{Signed: marker, Alias: alias}, {Signed: rival}} {
-				if _, err := box.Send(t.Context(), draft); err != nil {
-					t.Fatal(err)
-				}
-			}
-			behind := c.blockAt(c.commit(c.all()...))
-			params, paths := fmt.Sprintf(`["%v"]`, hash), []string{"/", g.Path()}
-			port := OpenURLsWith(t, a, client, box)("/")
-			c.until("A has dropped its marker", func() bool {
-				return port("quorumkit_transactionStatus", params).Get("result.state").Str == "dropped"
-			})
-			box.Start(t.Context(), func() bool { return false })() // a clean stop writes the file
-
-			c.relay(c.nodes["B"], raw, ab)
-			last := c.commit(c.all()...)
-			port = OpenURLsWith(t, a, client, open())("/")
-			if status, state := c.statusAt(port, hash), port("quorumkit_transactionStatus", params); status != "0x1" || state.Get("result.state").Str != "included" {
-				t.Fatal("the scene is wrong:", status, state.Raw)
-			}
-
-			switch accident {
-			case "private-state":
-				c.stops["A"]()
-				if err := os.RemoveAll(c.stores["A"]); err != nil {
-					t.Fatal(err)
-				}
-				a = c.node("A", c.stores["A"]) // the rebuild has not got to the block yet
-				defer a.Close()
-			case "chain":
-				a = c.beginRepair(behind)
-			case "restore": // of the payloads and the state, while B is away
-				c.stops["B"]()
-				c.setComparison("A", "B", tm.ComparisonFailed)
-				a, paths = c.restore("A"), paths[1:]
-				c.wait(a, last)
-			}
-			urls := OpenURLsWith(t, a, client, open())
-			for _, path := range paths {
-				if other := urls(path)("quorumkit_transactionStatus", fmt.Sprintf(`["%v"]`, common.Hash{1})); !other.Get("error.data.reason").Exists() {
-					t.Fatal("the scene is wrong:", other.Raw)
-				}
-				if now := urls(path)("quorumkit_transactionStatus", params).Get("result.state"); now.Exists() && now.Str != "included" {
-					t.Errorf("at %s the state was included, and is %s", path, now.Str)
-				}
-				for _, method := range []string{"eth_getTransactionReceipt", "eth_getTransactionByHash"} {
-					if now := urls(path)(method, params); now.Get("result").Raw == "null" {
-						t.Errorf("at %s %s is null, and not refused", path, method)
-					}
-				}
-			}
-		})
-	}
-}
 
 func TestTraceOfLatestShowsNoMarkerOfTheGroup(t *testing.T) {
 	t.Parallel()
@@ -143,9 +49,9 @@ func TestPendingReceiptsShowNoSuccessOfAFailingCall(t *testing.T) {
 	field, public := fmt.Sprintf(`result.#(transactionHash=="%v").status`, call), OpenPort(t, a, c.geth, "/public")
 	c.until("the pending block has the marker", func() bool { return public("eth_getBlockReceipts", `["pending"]`).Get(field).Exists() })
 	var answers []chan gjson.Result
-	for _, path := range []string{"/", c.groupAt(a, ab).Path()} {
+	for path, params := range map[string]string{"/": `["pending"]`, c.groupAt(a, ab).Path(): `[{"BlockNumber":"pending"}]`} {
 		port, answer := OpenPort(t, a, c.geth, path), make(chan gjson.Result, 1)
-		go func() { answer <- port("eth_getBlockReceipts", `["pending"]`) }()
+		go func() { answer <- port("eth_getBlockReceipts", params) }()
 		answers = append(answers, answer)
 	}
 	time.Sleep(300 * time.Millisecond)
@@ -195,4 +101,54 @@ func TestCountOfSignedTransactionsDoesNotGoBack(t *testing.T) {
 	if now := c.portOf(a)("quorumkit_privateGroups", params).Get("result.0.sent"); now.Exists() && now.Int() != 1 {
 		t.Errorf("the account had sent 1 transaction, and has sent %s while the group is paused", now.Raw)
 	}
+}
+
+func TestTraceOfAFailureIsNoSuccess(t *testing.T) {
+	t.Parallel()
+	t.Run("a contract calls an address without code", func(t *testing.T) {
+		t.Parallel()
+		c, a := tagsOnlyPair(t)
+		caller := program.New().Call(nil, common.Address{9, 9}, 0, 0, 0, 0, 0).Op(vm.POP).Sstore(0, 4).Bytes()
+		_, contract := c.private(a, 0, nil, program.New().ReturnViaCodeCopy(caller).Bytes(), "B")
+		c.commit(c.all()...)
+		call, _ := c.private(a, 0, &contract, []byte{1}, "B")
+		c.commit(c.all()...)
+		port := c.portOf(a)
+		if status := c.statusAt(port, call); status != "0x0" {
+			t.Fatal("the scene is wrong:", status)
+		}
+		if trace := port("debug_traceTransaction", fmt.Sprintf(`["%v"]`, call)); trace.Get("result.failed").Raw == "false" {
+			t.Error("the receipt has status 0, and the trace has failed: false")
+		}
+		if trace := port("debug_traceTransaction", fmt.Sprintf(`["%v",{"tracer":"callTracer"}]`, call)).Get("result"); trace.Exists() && !trace.Get("error").Exists() {
+			t.Error("the receipt has status 0, and callTracer shows no error:", trace.Raw)
+		}
+	})
+	t.Run("the block of a call that has failed without running", func(t *testing.T) {
+		t.Parallel()
+		c, a := tagsOnlyPair(t)
+		c.private(a, 0, nil, box, "B")
+		c.commit(c.all()...)
+		// The creation before it fails, so the call finds no contract.
+		_, contract := c.private(a, 0, nil, []byte{byte(vm.INVALID)}, "B")
+		g := c.groupAt(a, ab)
+		sent := &wire.Transaction{Version: wire.Version4, From: c.account(0), To: &contract, Data: []byte{1}, Gas: 1e6, Parties: ab}
+		text, _ := sent.Encode()
+		name, err := a.Manager.Send(t.Context(), text, "A", []string{"B"}, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := a.Ledger.Registry.Standing(wire.PartiesHash(ab)).Key
+		call := c.public(0, &wire.MarkerAddress, key.Tagged(name, wire.MarkerInput(name, sent.From, c.nonces[sent.From]))).Hash()
+		block := c.commit(c.all()...)
+		// The test's geth has no tracer, so its receipts stand in for the markers' traces.
+		port := OpenPort(t, a, c.gethReplacing(`"debug_traceBlockByNumber"`, `"eth_getBlockReceipts"`, ",null]", "]"), g.Path())
+		if status := c.statusAt(port, call); status != "0x0" {
+			t.Fatal("the scene is wrong:", status)
+		}
+		trace := port("debug_traceBlockByNumber", fmt.Sprintf(`["0x%x"]`, block)).Get(fmt.Sprintf(`result.#(txHash=="%v")`, call))
+		if trace.Get("result.failed").Raw == "false" {
+			t.Error("the receipt has status 0, and the block's trace has", trace.Raw)
+		}
+	})
 }

@@ -52,7 +52,8 @@ func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
 	}
 	return func(ctx context.Context) (any, error) {
 		status, err := api.statusOf(ctx, alias)
-		if state := gjson.GetBytes(jsonrpc.Marshal(status), "state").Str; err != nil || state != "unknown" && !(state == "dropped" && api.aliases.Contains(alias)) {
+		state := gjson.GetBytes(jsonrpc.Marshal(status), "state").Str
+		if err != nil || state == "included" || state != "unknown" && state != "dropped" && !api.aliases.Contains(alias) {
 			return status, err
 		}
 		// An application sends a payment again that the node does not know or has dropped, so a node that is behind must not say that.

@@ -44,6 +44,7 @@ type API struct {
 	public    *lru.Cache[common.Address, struct{}] // addresses with public code
 	creations creations
 	aliases   *lru.Cache[common.Hash, common.Hash] // see chainHash
+	earlier   map[common.Hash]outbox.Alias         // by the markers that were sent before this start
 	tables    *lru.Cache[string, *methods.Table]   // of private URLs, by path
 	signers   signers
 	reverts   revertReasons
@@ -69,7 +70,8 @@ func newAPI(x executor, guarded ledger.Guarded, client *geth.Client, box *outbox
 		async:     make(chan struct{}, maxAsync),
 	}
 	api.gate = ledger.NewGate(guarded, api.isSurelyPublic)
-	for marker, alias := range box.Aliases() {
+	api.earlier = box.Aliases()
+	for marker, alias := range api.earlier {
 		api.noteAlias(marker, &alias)
 	}
 	return api

@@ -9,6 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/rpc"
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -106,7 +107,8 @@ func (api *API) privateReceipt(ctx context.Context, public json.RawMessage) (any
 
 // amendBlockReceipts amends eth_getBlockReceipts. The pending block has not run, so each of its markers would show a success.
 func (api *API) amendBlockReceipts(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
-	if req.FirstParam().Str != "pending" && req.FirstParam().Get("blockNumber").Str != "pending" {
+	var block rpc.BlockNumberOrHash
+	if req.DecodeParams(&block) != nil || block.BlockNumber == nil || *block.BlockNumber != rpc.PendingBlockNumber {
 		return amendResult(api.blockReceipts)(ctx, req, response, start)
 	}
 	for _, receipt := range gjson.GetBytes(response, "result").Array() {

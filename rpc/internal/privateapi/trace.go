@@ -11,6 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/tracing"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/eth/tracers"
 	"github.com/ethereum/go-ethereum/eth/tracers/logger"
 	_ "github.com/ethereum/go-ethereum/eth/tracers/native" // registers callTracer and the others
@@ -48,10 +49,23 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 		} else if view == nil || receipt.Reason != "" && receipt.GasUsed == 0 { // an empty trace would look like a success
 			return nil, refuse("the transaction has failed without running: %s", api.WithNames(receipt.Reason))
 		}
-		return api.trace(ctx, &config, placeOf(receipt, hash), func(ctx context.Context, hooks *tracing.Hooks) error {
+		trace, err := api.trace(ctx, &config, placeOf(receipt, hash), func(ctx context.Context, hooks *tracing.Hooks) error {
 			return view.Trace(ctx, receipt.Block, map[common.Hash]*tracing.Hooks{receipt.Transaction: hooks})
 		})
+		return api.withFailure(trace, receipt), err
 	}, nil
+}
+
+// withFailure adds a failure by the rules for private contracts to a trace that has a field for it. The EVM does not see those.
+func (api *API) withFailure(trace json.RawMessage, receipt *wire.Receipt) json.RawMessage {
+	switch has := func(field string) bool { return gjson.GetBytes(trace, field).Exists() }; {
+	case receipt.Status == types.ReceiptStatusSuccessful:
+	case has("failed"):
+		return jsonrpc.WithFields(trace, jsonrpc.Fields{"failed": true})
+	case has("type") && !has("error"):
+		return jsonrpc.WithFields(trace, jsonrpc.Fields{"error": api.WithNames(receipt.Reason)})
+	}
+	return trace
 }
 
 func placeOf(receipt *wire.Receipt, hash common.Hash) *tracers.Context {
@@ -125,7 +139,7 @@ func (u *privateURL) traceCalls(ctx context.Context, block uint64, calls []group
 		}
 		trace := map[string]any{"txHash": call.hash()}
 		if result, err := all[i].GetResult(); err == nil {
-			trace["result"] = result
+			trace["result"] = u.api.withFailure(result, call.Receipt)
 		} else if config.Tracer != nil && *config.Tracer == "callTracer" {
 			trace["result"] = frameWithoutCode(call.Receipt, fields)
 		} else {

@@ -28,15 +28,17 @@ const payloadHashLength = 64
 // After a wait, geth may know a hash that it has denied before.
 func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited bool, _ error) {
 	_, hasRun := api.Marker(hash)
-	// If this node's marker was dropped, the transaction may have run with another party's.
-	if marker, isSent := api.aliases.Get(hash); !hasRun && isSent && api.outbox.Has(marker) || api.KnowsAllContracts() {
+	// The transaction may have run with another party's marker, which the node forgets only in a repair or a restore.
+	marker, isSent := api.aliases.Get(hash)
+	_, isEarlier := api.earlier[marker]
+	if !hasRun && isSent && !isEarlier || api.KnowsAllContracts() {
 		return false, nil
 	}
 	enter := func(patience time.Duration) (err error) {
 		if u := urlOf(ctx); u != nil && !hasRun {
 			_, err = u.enter(ctx, api.Block(), patience)
 		} else {
-			_, err = api.gate.Enter(ctx, api.Block(), lists, patience)
+			err = unlessPublic(api.gate.Enter(ctx, api.Block(), ledger.Scope{AllGroups: isEarlier && !hasRun}, patience))
 		}
 		return err
 	}
