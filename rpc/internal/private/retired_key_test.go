@@ -171,3 +171,47 @@ func TestFormerKeysGroupUndoesNoCreationOfThePresentOne(t *testing.T) {
 		t.Errorf("N has served %q, and now serves %q; incidents: %v", served, now, n.Status().Incidents)
 	}
 }
+
+// The scene of TestFormerKeysGroupTakesNoHashOfThePresentOne, except that C is a party from the start. N then rebuilds its
+// private state.
+func TestFormerKeysGroupTakesNoHashInARebuild(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"write", "creation"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			c := beforeNextKey(t)
+			a, d := c.nodes["A"], c.nodes["D"]
+			_, contract := c.private(a, 0, nil, box, acd...)
+			c.commit(c.all()...)
+			g := c.groupAt(a, acd)
+			c.takeAway("C")
+			c.edit("C", hasLeft, a, d)
+			c.change(c.nodes, "A", removing("C", contract))
+			c.retireC()
+			c.change(c.nodes, "A", adding("N", contract))
+			c.untilFree(c.all()...)
+			c.commit(c.all()...)
+			signed, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 5))
+			if kind == "creation" {
+				signed, hash = c.signWith(g.ChainID, g.FirstNonce, nil, box)
+			}
+			c.sendUnchecked(c.nodes["D"], wire.Transaction{Signed: signed, Parties: acd})
+			c.commit(c.all()...)
+			c.deliverToFormerKey(signed)
+			c.untilFree(c.all()...)
+			c.relay(c.nodes["A"], signed, adn)
+			c.commit(c.all()...)
+			served := c.receiptText("N", g.Path(), hash)
+			if !strings.HasPrefix(served, "0x1 ") || served != c.receiptText("A", g.Path(), hash) || len(c.nodes["N"].Status().Incidents) > 0 {
+				t.Fatal("the scene is wrong:", served)
+			}
+			n := c.rebuild("N")
+			c.commit(c.all()...)
+			c.commit(c.all()...)
+			if now := c.receiptText("N", g.Path(), hash); now != served {
+				t.Errorf("N has served %q, and after a rebuild serves %q", served, now)
+			}
+			c.wantNoAlarm(n)
+		})
+	}
+}
