@@ -123,6 +123,12 @@ func TestTraceOfAFailureIsNoSuccess(t *testing.T) {
 		if trace := port("debug_traceTransaction", fmt.Sprintf(`["%v",{"tracer":"callTracer"}]`, call)).Get("result"); trace.Exists() && !trace.Get("error").Exists() {
 			t.Error("the receipt has status 0, and callTracer shows no error:", trace.Raw)
 		}
+		if trace := port("debug_traceTransaction", fmt.Sprintf(`["%v",{"tracer":"flatCallTracer"}]`, call)); !trace.Get("result.0.error").Exists() {
+			t.Error("flatCallTracer shows no error:", trace.Raw)
+		}
+		if trace := port("debug_traceCall", fmt.Sprintf(`[{"to":"%v","data":"0x01"},"latest"]`, contract)); trace.Get("result.failed").Raw != "true" {
+			t.Error("debug_traceCall shows no failure:", trace.Raw)
+		}
 	})
 	t.Run("the block of a call that has failed without running", func(t *testing.T) {
 		t.Parallel()

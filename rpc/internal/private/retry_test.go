@@ -1,19 +1,29 @@
 package private
 
 import (
+	"bufio"
+	"context"
+	"encoding/json"
 	"fmt"
+	"io"
 	"math/big"
+	"net"
 	"os"
 	"strings"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/rpc"
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/rpctest"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -155,5 +165,128 @@ func TestRetriedTransactionKeepsItsState(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+type markerSigner struct{ key hexutil.Bytes }
+
+func (s markerSigner) MarkerKey() hexutil.Bytes { return s.key }
+
+// signingOutbox returns an outbox that signs markers with the account 2, and a client of the test's geth that lists the account 4.
+func (c *consortium) signingOutbox() (*geth.Client, *outbox.Outbox) {
+	listen := func(name string) (string, net.Listener) {
+		path := rpctest.SocketPath(c.T, name)
+		listener, err := net.Listen("unix", path)
+		if err != nil {
+			c.Fatal(err)
+		}
+		c.Cleanup(func() { listener.Close() })
+		return path, listener
+	}
+	signerPath, signing := listen("signer.ipc")
+	signer := rpc.NewServer()
+	signer.RegisterName("account", markerSigner{crypto.FromECDSA(c.keys[2])})
+	go signer.ServeListener(signing)
+	c.Cleanup(signer.Stop)
+	gethPath, proxy := listen("accounts.ipc")
+	go func() {
+		for {
+			client, err := proxy.Accept()
+			if err != nil {
+				return
+			}
+			server, err := net.Dial("unix", c.geth)
+			if err != nil {
+				client.Close()
+				continue
+			}
+			context.AfterFunc(c.Context(), func() { client.Close(); server.Close() })
+			go io.Copy(server, client)
+			go func() {
+				for lines := bufio.NewReader(server); ; {
+					line, err := lines.ReadString('\n')
+					if err != nil {
+						return
+					}
+					io.WriteString(client, strings.ReplaceAll(line, `"result":[]`, fmt.Sprintf(`"result":["%v"]`, c.account(4))))
+				}
+			}()
+		}
+	}()
+	client := geth.NewClient(gethPath)
+	box, err := outbox.Open(client, outbox.Settings{Directory: c.TempDir(), Signer: geth.NewClient(signerPath)})
+	if err != nil {
+		c.Fatal(err)
+	}
+	return client, box
+}
+
+// A's marker is dropped, the application retries at B, and the transaction runs there. A lacks B's payload, and has not restarted.
+func TestPausedGroupsURLDoesNotCallARetriedTransactionDropped(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	b := c.nodes["B"]
+	c.edit("B", func(m *fakeManager) { m.name = "node2" }, a, b)
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	g := c.groupAt(a, ab)
+	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	client, sent := c.signingOutbox()
+	port, params := OpenURLsWith(t, a, client, sent)("/private/node2"), fmt.Sprintf(`["%v"]`, hash)
+	if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))); answer.Get("result").Str != hash.Hex() {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	var rival map[string]json.RawMessage // it takes the marker's nonce
+	json.Unmarshal(fmt.Appendf(nil, `{"from":"%v","to":"%v","nonce":"0x%x","maxFeePerGas":"0x2e90edd000","maxPriorityFeePerGas":"0x77359400"}`,
+		c.account(2), c.account(1), c.nonces[c.account(2)]), &rival)
+	if _, err := sent.Send(t.Context(), &outbox.Draft{Fields: rival, IsOwn: true}); err != nil {
+		t.Fatal(err)
+	}
+	c.commit(c.all()...)
+	if state := port("quorumkit_transactionStatus", params); state.Get("result.state").Str != "dropped" {
+		t.Fatal("the scene is wrong:", state.Raw)
+	}
+	c.withholding("B", []string{"A"}, func() { c.relay(b, raw, ab) })
+	c.commit(c.all()...)
+	if atB := c.receiptText("B", g.Path(), hash); !strings.HasPrefix(atB, "0x1 ") || len(a.CurrentHolds()) != 1 {
+		t.Fatal("the scene is wrong:", atB, a.Status().Held)
+	}
+	for _, method := range []string{"quorumkit_transactionStatus", "eth_getTransactionReceipt", "eth_getTransactionByHash"} {
+		if other := port(method, fmt.Sprintf(`["%v"]`, common.Hash{1})); other.Get("error.data.reason").Str != "held" {
+			t.Fatal("the scene is wrong:", other.Raw)
+		}
+		if now := port(method, params); !now.Get("error.data.reason").Exists() {
+			t.Errorf("B has status 1, and at A's URL of the paused group %s is not refused: %s", method, now.Get("result").Raw)
+		}
+	}
+}
+
+// A has restarted with a dropped transaction for A and B. D, which is no party, pauses a group of its own with A.
+func TestStrangerHoldsNoStateOfAnotherGroupsTransaction(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a := c.nodes["A"]
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.private(c.nodes["D"], 0, nil, box, "A")
+	c.commit(c.all()...)
+	o, g := lastingOutbox{c, geth.NewClient(c.geth), t.TempDir()}, c.groupAt(a, ab)
+	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	nonce := c.nonces[c.account(2)]
+	data, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), Nonce: nonce, Signed: raw}, "", ab)
+	if err != nil {
+		t.Fatal(err)
+	}
+	alias := &outbox.Alias{Hash: hash, ChainID: g.ChainID.Uint64(), From: c.account(3), Nonce: g.FirstNonce}
+	o.send(&outbox.Draft{Signed: c.sign(2, &wire.MarkerAddress, data), Alias: alias}, &outbox.Draft{Signed: o.rivalOf(nonce)})
+	c.commit(c.all()...)
+	port, params := o.ports(a)("/"), fmt.Sprintf(`["%v"]`, hash)
+	if before := port("quorumkit_transactionStatus", params); before.Get("result.state").Str != "dropped" {
+		t.Fatal("the scene is wrong:", before.Raw)
+	}
+	c.holdByMarker(ad)
+	c.commit(c.all()...)
+	if now := port("quorumkit_transactionStatus", params); now.Get("error").Exists() {
+		t.Error("the group of A and B is not paused, and the state of its transaction is refused:", now.Get("error").Raw)
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/tracing"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/eth/tracers"
 	"github.com/ethereum/go-ethereum/eth/tracers/logger"
 	_ "github.com/ethereum/go-ethereum/eth/tracers/native" // registers callTracer and the others
@@ -52,18 +51,23 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 		trace, err := api.trace(ctx, &config, placeOf(receipt, hash), func(ctx context.Context, hooks *tracing.Hooks) error {
 			return view.Trace(ctx, receipt.Block, map[common.Hash]*tracing.Hooks{receipt.Transaction: hooks})
 		})
-		return api.withFailure(trace, receipt), err
+		return withFailure(trace, api.WithNames(receipt.Reason)), err
 	}, nil
 }
 
 // withFailure adds a failure by the rules for private contracts to a trace that has a field for it. The EVM does not see those.
-func (api *API) withFailure(trace json.RawMessage, receipt *wire.Receipt) json.RawMessage {
-	switch has := func(field string) bool { return gjson.GetBytes(trace, field).Exists() }; {
-	case receipt.Status == types.ReceiptStatusSuccessful:
-	case has("failed"):
+func withFailure(trace json.RawMessage, reason string) json.RawMessage {
+	switch found := gjson.ParseBytes(trace); {
+	case reason == "":
+	case found.Get("failed").Exists():
 		return jsonrpc.WithFields(trace, jsonrpc.Fields{"failed": true})
-	case has("type") && !has("error"):
-		return jsonrpc.WithFields(trace, jsonrpc.Fields{"error": api.WithNames(receipt.Reason)})
+	case found.Get("type").Exists() && !found.Get("error").Exists():
+		return jsonrpc.WithFields(trace, jsonrpc.Fields{"error": reason})
+	case found.Get("0.traceAddress").Exists(): // flatCallTracer lists the outermost call first
+		var frames []json.RawMessage
+		json.Unmarshal(trace, &frames) // the tracer wrote it
+		frames[0] = withFailure(frames[0], reason)
+		return jsonrpc.List(frames)
 	}
 	return trace
 }
@@ -139,7 +143,7 @@ func (u *privateURL) traceCalls(ctx context.Context, block uint64, calls []group
 		}
 		trace := map[string]any{"txHash": call.hash()}
 		if result, err := all[i].GetResult(); err == nil {
-			trace["result"] = u.api.withFailure(result, call.Receipt)
+			trace["result"] = withFailure(result, u.api.WithNames(call.Reason))
 		} else if config.Tracer != nil && *config.Tracer == "callTracer" {
 			trace["result"] = frameWithoutCode(call.Receipt, fields)
 		} else {
@@ -183,10 +187,15 @@ func (api *API) callTrace(ctx context.Context, req *jsonrpc.Request, args *txArg
 	if err != nil {
 		return nil, err
 	}
-	return api.trace(ctx, &config, new(tracers.Context), func(ctx context.Context, hooks *tracing.Hooks) error {
-		_, err := view.TraceCall(ctx, call, view.Block, hooks)
+	var failure string
+	trace, err := api.trace(ctx, &config, new(tracers.Context), func(ctx context.Context, hooks *tracing.Hooks) error {
+		result, err := view.TraceCall(ctx, call, view.Block, hooks)
+		if err == nil && result.Err != nil {
+			failure = result.Err.Error()
+		}
 		return err
 	})
+	return withFailure(trace, api.WithNames(failure)), err
 }
 
 // trace calls run with the hooks of the tracer that the client has chosen, and returns the tracer's result.

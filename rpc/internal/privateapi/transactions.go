@@ -30,15 +30,19 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited b
 	_, hasRun := api.Marker(hash)
 	// The transaction may have run with another party's marker, which the node forgets only in a repair or a restore.
 	marker, isSent := api.aliases.Get(hash)
-	_, isEarlier := api.earlier[marker]
-	if !hasRun && isSent && !isEarlier || api.KnowsAllContracts() {
+	alias, isEarlier := api.earlier[marker]
+	if !hasRun && isSent && !isEarlier && api.outbox.Has(marker) || api.KnowsAllContracts() {
 		return false, nil
 	}
+	u := urlOf(ctx)
+	if alias.ChainID != 0 { // its group is known, so the plain URL can wait for it too
+		u = &privateURL{api: api, groupID: alias.ChainID}
+	}
 	enter := func(patience time.Duration) (err error) {
-		if u := urlOf(ctx); u != nil && !hasRun {
+		if u != nil && !hasRun {
 			_, err = u.enter(ctx, api.Block(), patience)
 		} else {
-			err = unlessPublic(api.gate.Enter(ctx, api.Block(), ledger.Scope{AllGroups: isEarlier && !hasRun}, patience))
+			_, err = api.gate.Enter(ctx, api.Block(), lists, patience)
 		}
 		return err
 	}
