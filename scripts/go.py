@@ -27,6 +27,7 @@ def main(command: str, *arguments: str) -> int:
         flags, environment = flags_for(SERVER, go, Path(folder), c=links_c(Path(folder)))
     if command == "test":
         flags.append("-vet=off")  # `make lint` runs it
+        flags.append("-timeout=20m")  # `private` shares two cores with pytest, and then takes most of the default of 10
         flags.append("-exec=env -u GOGC -u GOMEMLIMIT")  # these are for the compiler, not for the tests
     return subprocess.run(
         [go.command, command, *flags, *arguments], cwd=MODULE, env=environment, check=False

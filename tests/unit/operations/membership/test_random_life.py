@@ -238,7 +238,7 @@ def life(monkeypatch, capsys, tmp_path, in_tmp_path):
     return Life(world)
 
 
-@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 50))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
 @pytest.mark.costly
 def test_chain_follows_the_model(life, seed):
     chance = random.Random(seed)
