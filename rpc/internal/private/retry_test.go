@@ -232,7 +232,8 @@ func TestPausedGroupsURLDoesNotCallARetriedTransactionDropped(t *testing.T) {
 	g := c.groupAt(a, ab)
 	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
 	client, sent := c.signingOutbox()
-	port, params := OpenURLsWith(t, a, client, sent)("/private/node2"), fmt.Sprintf(`["%v"]`, hash)
+	urls := OpenURLsWith(t, a, client, sent)
+	port, params := urls("/private/node2"), fmt.Sprintf(`["%v"]`, hash)
 	if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))); answer.Get("result").Str != hash.Hex() {
 		t.Fatal("the scene is wrong:", answer.Raw)
 	}
@@ -258,6 +259,9 @@ func TestPausedGroupsURLDoesNotCallARetriedTransactionDropped(t *testing.T) {
 		if now := port(method, params); !now.Get("error.data.reason").Exists() {
 			t.Errorf("B has status 1, and at A's URL of the paused group %s is not refused: %s", method, now.Get("result").Raw)
 		}
+	}
+	if now := urls("/")("quorumkit_transactionStatus", params); !now.Get("error.data.reason").Exists() {
+		t.Error("the plain URL says", now.Raw)
 	}
 }
 

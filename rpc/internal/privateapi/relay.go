@@ -107,19 +107,21 @@ func (u *privateURL) transactionCount(req *jsonrpc.Request) (methods.Handler, er
 		} else if isPublic || slices.Contains(own, account) {
 			return nil, methods.ErrPass
 		}
-		nonce, err := u.nonceAt(ctx, account, block)
-		return hexutil.Uint64(nonce), err
+		for {
+			g, err := u.group(ctx)
+			if err != nil {
+				return nil, err
+			}
+			if nonce, err := u.nonceAt(ctx, g, account, block); err != nil || !u.hasMoved(ctx, g.parties, g.chainID) {
+				return hexutil.Uint64(nonce), err
+			}
+		}
 	}, nil
 }
 
 // nonceAt returns the nonce of a private contract, or of a user's account in the URL's group.
-func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block rpc.BlockNumberOrHash) (uint64, error) {
-	api := u.api
-	g, err := u.group(ctx)
-	if err != nil {
-		return 0, err
-	}
-	scope := g.nonces()
+func (u *privateURL) nonceAt(ctx context.Context, g *group, account common.Address, block rpc.BlockNumberOrHash) (uint64, error) {
+	api, scope := u.api, g.nonces()
 	tag, isNumber := block.Number()
 	if api.isPrivate(account) {
 		scope = ledger.Scope{Addresses: []common.Address{account}, ReadsState: true}

@@ -31,18 +31,20 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited b
 	// The transaction may have run with another party's marker, which the node forgets only in a repair or a restore.
 	marker, isSent := api.aliases.Get(hash)
 	alias, isEarlier := api.earlier[marker]
+	if isSent && !isEarlier {
+		alias = api.outbox.AliasOf(marker)
+	}
 	if !hasRun && isSent && !isEarlier && api.outbox.Has(marker) || api.KnowsAllContracts() {
 		return false, nil
 	}
-	u := urlOf(ctx)
-	if alias.ChainID != 0 { // its group is known, so the plain URL can wait for it too
-		u = &privateURL{api: api, groupID: alias.ChainID}
-	}
 	enter := func(patience time.Duration) (err error) {
-		if u != nil && !hasRun {
+		if u := urlOf(ctx); u != nil && !hasRun {
 			_, err = u.enter(ctx, api.Block(), patience)
 		} else {
 			_, err = api.gate.Enter(ctx, api.Block(), lists, patience)
+		}
+		if ledger.ReasonOf(err) == "" && !hasRun && alias.ChainID != 0 { // its group is known, so every URL can wait for that
+			return api.awaitGroup(ctx, alias.ChainID, patience)
 		}
 		return err
 	}

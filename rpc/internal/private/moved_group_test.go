@@ -1,0 +1,111 @@
+package private
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ethereum/go-ethereum/core/vm"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/outbox"
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// A and B add D, and the chain id moves. A then loses an earlier payload, and rebuilds. It arrives while requests wait at the group's URL.
+func TestRequestThatWaitsForAPauseSeesTheMovedGroup(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, b := c.nodes["A"], c.nodes["B"]
+	_, logging := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.LOG0), "B")
+	_, reverting := c.private(a, 0, nil, creationOf(vm.PUSH0, vm.PUSH0, vm.REVERT), "B")
+	c.commit(c.all()...)
+	g := c.groupAt(a, ab)
+	lose := c.toLose(func() { c.private(b, 0, &logging, []byte{1}, "A") })
+	c.change(c.nodes, "A", adding("D", inOrder(logging, reverting)...))
+	c.commit(c.all()...)
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &logging, []byte{1})
+	c.relay(b, signed, abd)
+	failing, _ := c.private(b, 0, &reverting, []byte{1}, abd...)
+	block := c.commit(c.all()...)
+	questions := [][3]string{
+		{"eth_getBlockReceipts", fmt.Sprintf(`["%#x"]`, block), fmt.Sprintf(`result.#(transactionHash=="%v").status`, failing)},
+		{"eth_getLogs", fmt.Sprintf(`[{"fromBlock":"%#x","toBlock":"%#[1]x"}]`, block), "result.#"},
+		{"eth_getTransactionCount", fmt.Sprintf(`["%v","latest"]`, c.account(3)), "result"},
+	}
+	var served []string
+	for _, q := range questions {
+		served = append(served, OpenPort(t, a, c.geth, g.Path())(q[0], q[1]).Get(q[2]).String())
+	}
+	if served[0] != "0x0" || served[1] != "1" || served[2] != fmt.Sprintf("%#x", g.FirstNonce+1) {
+		t.Fatal("the scene is wrong:", served)
+	}
+	var answers []chan string
+	c.withholding("B", []string{"A"}, func() {
+		lose("A")
+		a = c.nodes["A"]
+		for _, q := range questions {
+			if now := OpenURLs(t, a, c.geth, false)(g.Path())(q[0], q[1]); now.Get("error.data.reason").Str != "held" {
+				t.Fatal("the scene is wrong:", now.Raw)
+			}
+			port, answer := OpenPort(t, a, c.geth, g.Path()), make(chan string, 1)
+			go func() { answer <- port(q[0], q[1]).Get(q[2]).String() }()
+			answers = append(answers, answer)
+		}
+		time.Sleep(300 * time.Millisecond)
+	})
+	c.deliver("B", "A")
+	for i, q := range questions {
+		if now := <-answers[i]; now != "" && now != served[i] {
+			t.Errorf("%s: %s was %s, and is %s", q[0], q[2], served[i], now)
+		}
+	}
+	c.untilFree(a)
+	c.wantNoAlarm(a)
+}
+
+// A's marker is dropped, and the transaction runs with B's. A change then brings the group another chain id, and A loses B's payload.
+func TestRetriedTransactionKeepsItsStateAfterAnotherChainID(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a := c.nodes["A"]
+	_, contract := c.private(a, 0, nil, box, "B")
+	_, wider := c.private(a, 0, nil, box, abd...)
+	c.commit(c.all()...)
+	o, g := lastingOutbox{c, geth.NewClient(c.geth), t.TempDir()}, c.groupAt(a, ab)
+	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	nonce := c.nonces[c.account(2)]
+	data, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), Nonce: nonce, Signed: raw}, "", ab)
+	if err != nil {
+		t.Fatal(err)
+	}
+	alias := &outbox.Alias{Hash: hash, ChainID: g.ChainID.Uint64(), From: c.account(3), Nonce: g.FirstNonce}
+	o.send(&outbox.Draft{Signed: c.sign(2, &wire.MarkerAddress, data), Alias: alias}, &outbox.Draft{Signed: o.rivalOf(nonce)})
+	lose := c.toLose(func() { c.relay(c.nodes["B"], raw, ab) })
+	c.change(c.nodes, "A", withChainID(removing("D", wider)))
+	c.commit(c.all()...)
+	params, paths := fmt.Sprintf(`["%v"]`, hash), []string{"/", c.groupAt(a, ab).Path()}
+	for _, path := range paths {
+		state := o.ports(a)(path)("quorumkit_transactionStatus", params)
+		if receipt := c.receiptText("A", path, hash); path == g.Path() || !strings.HasPrefix(receipt, "0x1 ") || state.Get("result.state").Str != "included" {
+			t.Fatal("the scene is wrong:", receipt, state.Raw)
+		}
+	}
+	c.withholding("B", []string{"A"}, func() {
+		lose("A")
+		if a = c.nodes["A"]; len(a.CurrentHolds()) != 1 {
+			t.Fatal("the scene is wrong:", a.Status().Held)
+		}
+		for _, path := range paths {
+			if now := o.ports(a)(path)("quorumkit_transactionStatus", params); now.Get("result.state").Str == "dropped" {
+				t.Errorf("at %s the state was included, and is %s", path, now.Get("result").Raw)
+			}
+		}
+		if now := o.ports(a)(paths[1])("eth_getTransactionReceipt", params); !now.Get("error.data.reason").Exists() {
+			t.Error("the receipt had status 1, and the paused group's URL says", now.Raw)
+		}
+	})
+}
