@@ -145,3 +145,35 @@ func TestHandedOverStateOutlastsALaterVoid(t *testing.T) {
 	c.untilFree(a)
 	c.wantValue(contract, 1, 11, a)
 }
+
+// A voids a payload of D while a handover to B is on its way. That has not changed the contract, so no block runs again.
+func TestVoidInAnotherGroupUndoesNoHandover(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a := c.nodes["A"]
+	_, contract := c.private(a, 0, nil, box)
+	c.private(a, 0, nil, box, "B")
+	c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	c.holdByMarker(ad)
+	c.commit(c.all()...)
+	var change []byte
+	c.delaying(func() { change = c.keptRecord("A", adding("B", contract)) })
+	var handover []byte
+	c.delaying(func() {
+		c.public(1, &wire.MarkerAddress, change)
+		c.commit(c.all()...)
+		handover = c.signedHandover()
+		c.takeAway("B")
+	})
+	c.edit("D", hasLeft, a)
+	c.void(a)
+	c.untilFree(a)
+	before := a.Backlog().Rewinds
+	c.public(1, &wire.MarkerAddress, handover)
+	c.commit(a)
+	if a.Backlog().Rewinds != before {
+		t.Error("A has run blocks again")
+	}
+}

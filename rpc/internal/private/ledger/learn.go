@@ -66,9 +66,12 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 		return errors.Join(err, x.Store.SaveList(list), x.undoFor(d, first))
 	case content.Kind == wire.HandedOver:
 		change, _ := x.Registry.Change(content.Change)
-		if _, isWaiting := x.waitingAt(change.Step()); !isWaiting && change.Handover == d && x.Registry.IsVoidedSince(change) {
-			return x.undoFrom(change.At.Block())
+		if _, isWaiting := x.waitingAt(change.Step()); isWaiting || change.Handover != d || !x.Registry.IsVoidedSince(change) {
+			return nil
+		} else if isSame, err := x.hasHandedOverState(change); isSame || err != nil { // undoing would delay all groups
+			return err
 		}
+		return x.undoFrom(change.At.Block())
 	case content.Kind == wire.VoidVote && d.IsOwn() && content.Span.First != 0 && !x.Registry.IsRepeated(d):
 		if hasRun, err := x.hasRunDespite(d); !hasRun || err != nil {
 			return err
@@ -76,6 +79,20 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 		return x.undoFor(d, content.Span.First.Block())
 	}
 	return nil
+}
+
+// hasHandedOverState reports whether a change has left this node with the state of its handover.
+func (x *Executor) hasHandedOverState(change statedb.DecidedChange) (bool, error) {
+	address := change.Content().Proposal
+	p := x.ProposalAt(&address)
+	if p == nil || p.ID(address) != change.Content().Change {
+		return false, nil
+	}
+	own, isKnown, err := (&statedb.Handover{Proposal: p, Address: address}).Digest(statedb.NewState(x.Store.Db, change.At.Block()))
+	if own != (common.Hash{}) {
+		own = statedb.Snapshot{State: own}.Digest()
+	}
+	return isKnown && own == change.Handover.Content().Digest, err
 }
 
 // hasRunDespite reports whether a step may have run that a vote may void. Undoing it delays all groups. So the steps that an earlier
