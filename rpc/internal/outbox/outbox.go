@@ -7,7 +7,6 @@
 package outbox
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -181,14 +180,6 @@ func (o *Outbox) Has(hash common.Hash) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.entries[hash] != nil
-}
-
-// AliasOf returns the alias of a transaction that was dropped, or the zero value.
-func (o *Outbox) AliasOf(dropped common.Hash) Alias {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	r, _ := o.dropped.Peek(dropped)
-	return *cmp.Or(r.Alias, new(Alias))
 }
 
 // Aliases returns the aliases of the kept and of the dropped transactions, by their hashes in the chain.

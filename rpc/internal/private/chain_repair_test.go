@@ -127,6 +127,11 @@ func TestLogsOfAFixedRangeStayAtTheEndOfAChainRepair(t *testing.T) {
 
 // gethReplacing returns a socket of the test's geth at which some texts of the requests are replaced, each by the one after it.
 func (n *network) gethReplacing(pairs ...string) string {
+	return n.gethThrough(strings.NewReplacer(pairs...).Replace)
+}
+
+// gethThrough returns a socket of the test's geth whose requests pass through a function.
+func (n *network) gethThrough(change func(request string) string) string {
 	path := rpctest.SocketPath(n.T, "other.ipc")
 	listener, err := net.Listen("unix", path)
 	if err != nil {
@@ -152,7 +157,7 @@ func (n *network) gethReplacing(pairs ...string) string {
 					if err != nil {
 						return
 					}
-					io.WriteString(server, strings.NewReplacer(pairs...).Replace(string(buffer[:size])))
+					io.WriteString(server, change(string(buffer[:size])))
 				}
 			}()
 		}

@@ -3,9 +3,11 @@ package private
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/vm"
 
 	"quorumkit.invalid/rpc/internal/geth"
@@ -108,4 +110,83 @@ func TestRetriedTransactionKeepsItsStateAfterAnotherChainID(t *testing.T) {
 			t.Error("the receipt had status 1, and the paused group's URL says", now.Raw)
 		}
 	})
+}
+
+// A loses a contract's creation, and rebuilds. It arrives while a request for the contract's nonce waits at the group's URL.
+func TestNonceOfAContractThatArrivesWhileTheRequestWaits(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	var contract common.Address
+	lose := c.toLose(func() { _, contract = c.private(c.nodes["B"], 0, nil, box, "A") })
+	path, params := c.groupAt(a, ab).Path(), fmt.Sprintf(`["%v","latest"]`, contract)
+	served := OpenPort(t, a, c.geth, path)("eth_getTransactionCount", params).Get("result").Str
+	if served != "0x1" {
+		t.Fatal("the scene is wrong:", served)
+	}
+	answer := make(chan string, 1)
+	c.withholding("B", []string{"A"}, func() {
+		lose("A")
+		a = c.nodes["A"]
+		if now := OpenURLs(t, a, c.geth, false)(path)("eth_getTransactionCount", params); now.Get("error.data.reason").Str != "held" {
+			t.Fatal("the scene is wrong:", now.Raw)
+		}
+		port := OpenPort(t, a, c.geth, path)
+		go func() { answer <- port("eth_getTransactionCount", params).Get("result").Str }()
+		time.Sleep(300 * time.Millisecond)
+	})
+	c.deliver("B", "A")
+	if now := <-answer; now != "" && now != served {
+		t.Errorf("the contract's nonce was %s, and is %s", served, now)
+	}
+}
+
+// A and B add D, and remove it again, each time with the chain id. A then loses an earlier payload, and rebuilds. It arrives while
+// a request for a nonce from D's time is under way at the group's URL, and geth is slow.
+func TestOldNonceWhenTheChainIDLeavesAndReturnsDuringAWait(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, b := c.nodes["A"], c.nodes["B"]
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	g := c.groupAt(a, ab)
+	signed, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	lose := c.toLose(func() { c.relay(b, signed, ab) })
+	c.change(c.nodes, "A", adding("D", contract))
+	block := c.commit(c.all()...)
+	c.change(c.nodes, "A", removing("D", contract))
+	c.commit(c.all()...)
+	params := fmt.Sprintf(`["%v",{"blockHash":"%v"}]`, c.account(3), c.blockAt(block).Hash())
+	served := OpenPort(t, a, c.geth, g.Path())("eth_getTransactionCount", params).Get("result").Str
+	if served != fmt.Sprintf("%#x", g.FirstNonce+1) || c.groupAt(a, ab).Path() != g.Path() {
+		t.Fatal("the scene is wrong:", served)
+	}
+	answer, isAsking, goOn := make(chan string, 1), make(chan struct{}), make(chan struct{})
+	var asked atomic.Int32
+	slow := c.gethThrough(func(request string) string {
+		if strings.Contains(request, "eth_getHeaderByHash") && asked.Add(1) == 2 { // the one just before the group's gate
+			close(isAsking)
+			<-goOn
+		}
+		return request
+	})
+	c.withholding("B", []string{"A"}, func() {
+		lose("A")
+		a = c.nodes["A"]
+		port := OpenPort(t, a, slow, g.Path())
+		go func() { answer <- port("eth_getTransactionCount", params).Get("result").Str }()
+		select {
+		case <-isAsking:
+		case now := <-answer: // a refusal is fine
+			answer <- now
+		}
+	})
+	c.deliver("B", "A")
+	c.untilFree(a)
+	close(goOn)
+	if now := <-answer; now != "" && now != served {
+		t.Errorf("the nonce at block %d was %s, and is %s", block, served, now)
+	}
 }

@@ -294,3 +294,56 @@ func TestStrangerHoldsNoStateOfAnotherGroupsTransaction(t *testing.T) {
 		t.Error("the group of A and B is not paused, and the state of its transaction is refused:", now.Get("error").Raw)
 	}
 }
+
+// An application sends two transactions at A. The first marker is dropped, so the second runs with a wrong nonce. The application
+// sends both again at B, where they succeed. A lacks B's payloads.
+func TestMarkerThatDidNothingIsDoubtedInAPause(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	b := c.nodes["B"]
+	c.edit("B", func(m *fakeManager) { m.name = "node2" }, a, b)
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	g := c.groupAt(a, ab)
+	first, firstHash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	second, hash := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(0, 5))
+	client, sent := c.signingOutbox()
+	defer sent.Start(t.Context(), func() bool { return false })()
+	urls := OpenURLsWith(t, a, client, sent)
+	port, params := urls("/private/node2"), fmt.Sprintf(`["%v"]`, hash)
+	for _, raw := range [][]byte{first, second} {
+		if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))); answer.Get("error").Exists() {
+			t.Fatal("the scene is wrong:", answer.Raw)
+		}
+	}
+	var rival map[string]json.RawMessage // it takes the first marker's nonce
+	json.Unmarshal(fmt.Appendf(nil, `{"from":"%v","to":"%v","nonce":"0x%x","maxFeePerGas":"0x2e90edd000","maxPriorityFeePerGas":"0x77359400"}`,
+		c.account(2), c.account(1), c.nonces[c.account(2)]), &rival)
+	if _, err := sent.Send(t.Context(), &outbox.Draft{Fields: rival, IsOwn: true}); err != nil {
+		t.Fatal(err)
+	}
+	c.commit(c.all()...)
+	state := port("quorumkit_transactionStatus", params)
+	if !strings.Contains(state.Get("result.reason").Str, "its nonce is not used") {
+		t.Fatal("the scene is wrong:", state.Raw)
+	}
+	c.until("the marker has left the outbox", func() bool {
+		c.commit(c.all()...)
+		return !sent.Has(common.HexToHash(state.Get("result.hash").Str))
+	})
+	c.withholding("B", []string{"A"}, func() {
+		for _, raw := range [][]byte{first, second} {
+			c.relay(b, raw, ab)
+			c.commit(c.all()...)
+		}
+	})
+	if atB := c.receiptText("B", g.Path(), hash); !strings.HasPrefix(atB, "0x1 ") || len(a.CurrentHolds()) != 1 {
+		t.Fatal("the scene is wrong:", atB, a.Status().Held)
+	}
+	if now := urls("/")("quorumkit_transactionStatus", fmt.Sprintf(`["%v"]`, firstHash)); now.Get("error.data.reason").Str != "held" {
+		t.Fatal("the scene is wrong:", now.Raw)
+	}
+	if now := urls("/")("quorumkit_transactionStatus", params); now.Get("result.state").Str == "dropped" {
+		t.Error("B has status 1, the group is paused, and A's plain URL says", now.Get("result").Raw)
+	}
+}

@@ -18,13 +18,21 @@ import (
 // transaction, on all parties and for good. Any other marker has done nothing, and the transaction can still run, so the alias
 // never gets such a marker's receipt.
 
+// A sentMarker is this node's latest marker for an alias.
+type sentMarker struct {
+	hash      common.Hash
+	chainID   uint64 // of the group, if the transaction has one of its nonces
+	isEarlier bool   // than this start
+}
+
 // chainHash returns the chain's hash of a transaction that its signer knows by another hash, the alias. That is a transaction
 // for a private URL, or one with v 37 or 38.
 func (api *API) chainHash(alias common.Hash) (common.Hash, bool) {
 	if hash, isKnown := api.Marker(alias); isKnown {
 		return hash, true
 	}
-	return api.aliases.Get(alias) // it has not run yet
+	sent, isSent := api.aliases.Get(alias) // it has not run yet
+	return sent.hash, isSent
 }
 
 // failureOf returns the reason if this node's marker for an alias has run without using the nonce, and no other marker has used it.
@@ -34,7 +42,7 @@ func (api *API) failureOf(ctx context.Context, alias common.Hash) (string, error
 		return "", nil
 	}
 	var public json.RawMessage
-	if err := api.geth.Call(ctx, &public, "eth_getTransactionReceipt", marker); err != nil || string(public) == "null" {
+	if err := api.geth.Call(ctx, &public, "eth_getTransactionReceipt", marker.hash); err != nil || string(public) == "null" {
 		return "", err
 	}
 	receipt, _, err := api.privateResult(ctx, public)

@@ -43,9 +43,8 @@ type API struct {
 	filters   logFilters
 	public    *lru.Cache[common.Address, struct{}] // addresses with public code
 	creations creations
-	aliases   *lru.Cache[common.Hash, common.Hash] // see chainHash
-	earlier   map[common.Hash]outbox.Alias         // by the markers that were sent before this start
-	tables    *lru.Cache[string, *methods.Table]   // of private URLs, by path
+	aliases   *lru.Cache[common.Hash, sentMarker] // see chainHash
+	tables    *lru.Cache[string, *methods.Table]  // of private URLs, by path
 	signers   signers
 	reverts   revertReasons
 	answering sync.Mutex    // is held until an answer to a notice counts, so that a correction is not taken for a repetition
@@ -63,16 +62,15 @@ func newAPI(x executor, guarded ledger.Guarded, client *geth.Client, box *outbox
 		geth:      client,
 		public:    lru.NewCache[common.Address, struct{}](cacheSize),
 		creations: creations{lru.NewCache[common.Address, creation](cacheSize)},
-		aliases:   lru.NewCache[common.Hash, common.Hash](cacheSize),
+		aliases:   lru.NewCache[common.Hash, sentMarker](cacheSize),
 		tables:    lru.NewCache[string, *methods.Table](maxCachedURLs),
 		signers:   signers{known: lru.NewBasicLRU[signerKey, *signer](cacheSize)},
 		reverts:   revertReasons{blocks: lru.NewBasicLRU[common.Hash, func() map[common.Hash]hexutil.Bytes](maxTracedBlocks)},
 		async:     make(chan struct{}, maxAsync),
 	}
 	api.gate = ledger.NewGate(guarded, api.isSurelyPublic)
-	api.earlier = box.Aliases()
-	for marker, alias := range api.earlier {
-		api.noteAlias(marker, &alias)
+	for marker, alias := range box.Aliases() {
+		api.noteAlias(marker, &alias, true)
 	}
 	return api
 }

@@ -76,11 +76,11 @@ func (s *signers) get(chainID uint64, account common.Address, create bool) *sign
 }
 
 // noteAlias remembers the transaction that a user has signed for a marker, until the executor knows it. alias may be nil.
-func (api *API) noteAlias(marker common.Hash, alias *outbox.Alias) {
+func (api *API) noteAlias(marker common.Hash, alias *outbox.Alias, isEarlier bool) {
 	if alias == nil {
 		return
 	}
-	api.aliases.Add(alias.Hash, marker)
+	api.aliases.Add(alias.Hash, sentMarker{marker, alias.ChainID, isEarlier})
 	if alias.ChainID != 0 {
 		s := api.signers.get(alias.ChainID, alias.From, true)
 		if last := s.last.Load(); last == nil || last.nonce < alias.Nonce || !api.outbox.Has(last.marker) {
@@ -119,24 +119,37 @@ func (u *privateURL) transactionCount(req *jsonrpc.Request) (methods.Handler, er
 	}, nil
 }
 
+// nonceScope returns what the nonce of an address rests on: a private contract, or the parties that had the URL at the block.
+func (u *privateURL) nonceScope(ctx context.Context, g *group, account common.Address, block rpc.BlockNumberOrHash) (ledger.Scope, error) {
+	scope := g.nonces()
+	if u.api.isPrivate(account) {
+		return ledger.Scope{Addresses: []common.Address{account}, ReadsState: true}, nil
+	} else if tag, isNumber := block.Number(); isNumber && (tag == rpc.LatestBlockNumber || tag == rpc.PendingBlockNumber) {
+		return scope, nil
+	}
+	view, err := u.api.enter(ctx, &block, lists)
+	if err == nil {
+		scope.Parties, err = u.partiesAfter(ctx, view.Block)
+	}
+	return scope, err
+}
+
 // nonceAt returns the nonce of a private contract, or of a user's account in the URL's group.
 func (u *privateURL) nonceAt(ctx context.Context, g *group, account common.Address, block rpc.BlockNumberOrHash) (uint64, error) {
-	api, scope := u.api, g.nonces()
+	api := u.api
 	tag, isNumber := block.Number()
-	if api.isPrivate(account) {
-		scope = ledger.Scope{Addresses: []common.Address{account}, ReadsState: true}
-	} else if !isNumber || tag != rpc.LatestBlockNumber && tag != rpc.PendingBlockNumber {
-		view, err := api.enter(ctx, &block, lists)
-		if err == nil {
-			scope.Parties, err = u.partiesAfter(ctx, view.Block)
-		}
-		if err != nil {
-			return 0, err
-		}
+	scope, err := u.nonceScope(ctx, g, account, block)
+	if err != nil {
+		return 0, err
 	}
 	view, err := api.enter(ctx, &block, scope)
 	if err != nil {
 		return 0, err
+	}
+	if now, err := u.nonceScope(ctx, g, account, block); err != nil {
+		return 0, err
+	} else if !slices.Equal(now.Parties, scope.Parties) { // payloads have arrived while the request waited
+		return u.nonceAt(ctx, g, account, block)
 	} else if scope.ReadsState {
 		return view.Nonce(account, view.Block)
 	}
@@ -250,7 +263,7 @@ func (u *privateURL) relay(ctx context.Context, tx *types.Transaction) (marker c
 	}
 	args.Signed, _ = tx.MarshalBinary()
 	if marker, err = api.sendPrepared(ctx, args, alias); err == nil {
-		api.noteAlias(marker, alias)
+		api.noteAlias(marker, alias, false)
 	}
 	return marker, err
 }

@@ -102,7 +102,7 @@ func (api *API) sendRawPrivate(req *jsonrpc.Request) (methods.Handler, error) {
 			args.Parties, _ = api.PartiesOfNew(ctx, args.from, args.to)
 			api.creations.add(&args.Transaction)
 		}
-		api.noteAlias(hash, draft.Alias)
+		api.noteAlias(hash, draft.Alias, false)
 		return hash, nil
 	}, nil
 }

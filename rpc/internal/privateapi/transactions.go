@@ -30,11 +30,7 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited b
 	_, hasRun := api.Marker(hash)
 	// The transaction may have run with another party's marker, which the node forgets only in a repair or a restore.
 	marker, isSent := api.aliases.Get(hash)
-	alias, isEarlier := api.earlier[marker]
-	if isSent && !isEarlier {
-		alias = api.outbox.AliasOf(marker)
-	}
-	if !hasRun && isSent && !isEarlier && api.outbox.Has(marker) || api.KnowsAllContracts() {
+	if !hasRun && isSent && !marker.isEarlier && api.outbox.Has(marker.hash) || api.KnowsAllContracts() {
 		return false, nil
 	}
 	enter := func(patience time.Duration) (err error) {
@@ -43,8 +39,8 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited b
 		} else {
 			_, err = api.gate.Enter(ctx, api.Block(), lists, patience)
 		}
-		if ledger.ReasonOf(err) == "" && !hasRun && alias.ChainID != 0 { // its group is known, so every URL can wait for that
-			return api.awaitGroup(ctx, alias.ChainID, patience)
+		if ledger.ReasonOf(err) == "" && !hasRun && marker.chainID != 0 { // its group is known, so every URL can wait for that
+			return api.awaitGroup(ctx, marker.chainID, patience)
 		}
 		return err
 	}
