@@ -187,7 +187,7 @@ func (o *Outbox) Sync(
 			o.mu.Unlock()
 			if found, err := receipt(ctx, hash); found != nil && err == nil { // geth may still be indexing
 				return found, nil
-			} else if dropped.Dropped != "" {
+			} else if dropped.Dropped != "" && (err == nil || hash == inChain) { // an alias may have run with another marker
 				return nil, &jsonrpc.Error{Code: jsonrpc.CodeServer, Message: "the transaction was dropped: " + dropped.Dropped, Data: hash}
 			}
 			select {

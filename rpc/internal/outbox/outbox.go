@@ -182,17 +182,19 @@ func (o *Outbox) Has(hash common.Hash) bool {
 	return o.entries[hash] != nil
 }
 
-// Aliases returns the aliases of the kept and of the dropped transactions, by their hashes in the chain.
-func (o *Outbox) Aliases() map[common.Hash]Alias {
+// Aliases yields the aliases of the dropped and then of the kept transactions, with their hashes in the chain.
+func (o *Outbox) Aliases(yield func(common.Hash, Alias) bool) {
 	o.mu.Lock()
-	defer o.mu.Unlock()
-	aliases := map[common.Hash]Alias{}
+	var all []record
 	for r := range o.records {
-		if r.Alias != nil {
-			aliases[r.Hash] = *r.Alias
+		all = append(all, *r)
+	}
+	o.mu.Unlock()
+	for _, r := range all {
+		if r.Alias != nil && !yield(r.Hash, *r.Alias) {
+			return
 		}
 	}
-	return aliases
 }
 
 // NextNonce returns the nonce of an account's next transaction. Unlike geth's pending nonce, it counts the transactions that

@@ -190,3 +190,49 @@ func TestOldNonceWhenTheChainIDLeavesAndReturnsDuringAWait(t *testing.T) {
 		t.Errorf("the nonce at block %d was %s, and is %s", block, served, now)
 	}
 }
+
+// A and B add D, and the chain id moves. A then loses an earlier payload, and rebuilds. It arrives while a call without a recipient
+// is under way at the group's URL, and geth is slow.
+func TestCallRunsWithThePartiesOfALateChange(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, b := c.nodes["A"], c.nodes["B"]
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	g := c.groupAt(a, ab)
+	lose := c.toLose(func() { c.private(b, 0, &contract, write(0, 4), "A") })
+	c.change(c.nodes, "A", adding("D", contract))
+	block := c.commit(c.all()...)
+	params := fmt.Sprintf(`[{"data":"0x465f5260205ff3"},"%#x"]`, block) // returns CHAINID
+	served := OpenPort(t, a, c.geth, g.Path())("eth_call", params).Get("result").Str
+	if served != common.BigToHash(g.ChainID).Hex() {
+		t.Fatal("the scene is wrong:", served)
+	}
+	answer, isAsking, goOn := make(chan string, 1), make(chan struct{}), make(chan struct{})
+	var asked atomic.Int32
+	slow := c.gethThrough(func(request string) string {
+		if strings.Contains(request, "eth_getTransactionCount") && asked.Add(1) == 1 {
+			close(isAsking)
+			<-goOn
+		}
+		return request
+	})
+	c.withholding("B", []string{"A"}, func() {
+		lose("A")
+		a = c.nodes["A"]
+		port := OpenPort(t, a, slow, g.Path())
+		go func() { answer <- port("eth_call", params).Get("result").Str }()
+		select {
+		case <-isAsking:
+		case now := <-answer: // a refusal is fine
+			answer <- now
+		}
+	})
+	c.deliver("B", "A")
+	c.untilFree(a)
+	close(goOn)
+	if now := <-answer; now != "" && now != served {
+		t.Errorf("the call at block %d gave %s, and gives %s", block, served, now)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -345,5 +346,93 @@ func TestMarkerThatDidNothingIsDoubtedInAPause(t *testing.T) {
 	}
 	if now := urls("/")("quorumkit_transactionStatus", params); now.Get("result.state").Str == "dropped" {
 		t.Error("B has status 1, the group is paused, and A's plain URL says", now.Get("result").Raw)
+	}
+}
+
+// An application sends two transactions at A, the second with eth_sendRawTransactionSync. The first marker is replaced, and the
+// application sends both at B too. One block has A's second marker, which does nothing, and then B's, whose payloads A lacks.
+func TestSyncCallsNoTransactionDroppedInAPause(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	b := c.nodes["B"]
+	c.edit("B", func(m *fakeManager) { m.name = "node2" }, a, b)
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	g := c.groupAt(a, ab)
+	first, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	second, hash := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(0, 5))
+	client, sent := c.signingOutbox()
+	sent.MaxSyncTimeout = 5 * time.Second
+	defer sent.Start(t.Context(), func() bool { return false })()
+	urls := OpenURLsWith(t, a, client, sent)
+	port, params := urls("/private/node2"), fmt.Sprintf(`["%v"]`, hash)
+	if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(first))); answer.Get("error").Exists() {
+		t.Fatal("the scene is wrong:", answer.Raw)
+	}
+	answer, other := make(chan gjson.Result, 1), urls("/private/node2")
+	go func() {
+		answer <- other("eth_sendRawTransactionSync", fmt.Sprintf(`["%v",2000]`, hexutil.Bytes(second)))
+	}()
+	var marker common.Hash
+	c.until("the second marker is pending", func() bool {
+		state := port("quorumkit_transactionStatus", params)
+		marker = common.HexToHash(state.Get("result.hash").Str)
+		return state.Get("result.state").Str == "pending"
+	})
+	var rival map[string]json.RawMessage // it takes the first marker's nonce
+	json.Unmarshal(fmt.Appendf(nil, `{"from":"%v","to":"%v","nonce":"0x%x","maxFeePerGas":"0x2e90edd000","maxPriorityFeePerGas":"0x77359400"}`,
+		c.account(2), c.account(1), c.nonces[c.account(2)]), &rival)
+	if _, err := sent.Send(t.Context(), &outbox.Draft{Fields: rival, IsOwn: true}); err != nil {
+		t.Fatal(err)
+	}
+	c.withholding("B", []string{"A"}, func() {
+		c.relay(b, first, ab)
+		c.relay(b, second, ab)
+		c.commit(c.all()...)
+	})
+	if atB := c.receiptText("B", g.Path(), hash); !strings.HasPrefix(atB, "0x1 ") || len(a.CurrentHolds()) != 1 {
+		t.Fatal("the scene is wrong:", atB, a.Status().Held)
+	}
+	if index := port("eth_getTransactionByHash", fmt.Sprintf(`["%v"]`, marker)).Get("result.transactionIndex").Str; index != "0x1" {
+		t.Fatal("the scene is wrong:", index)
+	}
+	if now := port("quorumkit_transactionStatus", params); now.Get("result.state").Str == "dropped" {
+		t.Error("B has status 1, and the paused group's URL at A says", now.Get("result").Raw)
+	}
+	if now := <-answer; strings.Contains(now.Get("error.message").Str, "dropped") {
+		t.Error("B has status 1, the group is paused, and eth_sendRawTransactionSync at A says", now.Get("error").Raw)
+	}
+}
+
+// A's marker is dropped. The application sends the same transaction at A again, and A restarts while the second marker is pending.
+func TestRestartKeepsTheLatestMarker(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	o, g := lastingOutbox{c, geth.NewClient(c.geth), t.TempDir()}, c.groupAt(a, ab)
+	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	alias := &outbox.Alias{Hash: hash, ChainID: g.ChainID.Uint64(), From: c.account(3), Nonce: g.FirstNonce}
+	draft := func() *outbox.Draft {
+		data, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), Nonce: c.nonces[c.account(2)], Signed: raw}, "", ab)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &outbox.Draft{Signed: c.sign(2, &wire.MarkerAddress, data), Alias: alias}
+	}
+	nonce := c.nonces[c.account(2)]
+	o.send(draft(), &outbox.Draft{Signed: o.rivalOf(nonce)})
+	c.commit(c.all()...)
+	o.send(draft())
+	params, states := fmt.Sprintf(`["%v"]`, hash), map[string]int{}
+	for range 40 { // each is a start
+		states[o.ports(a)(g.Path())("quorumkit_transactionStatus", params).Get("result.state").Str]++
+	}
+	c.commit(c.all()...)
+	if receipt := c.receiptText("A", g.Path(), hash); !strings.HasPrefix(receipt, "0x1 ") {
+		t.Fatal("the scene is wrong:", receipt)
+	}
+	if states["dropped"] > 0 {
+		t.Error("the transaction was pending, and has run with the next block; its states after 40 starts were", states)
 	}
 }

@@ -46,6 +46,11 @@ func (api *API) failureOf(ctx context.Context, alias common.Hash) (string, error
 		return "", err
 	}
 	receipt, _, err := api.privateResult(ctx, public)
+	if receipt != nil && len(receipt.Signed) == 0 && marker.chainID != 0 { // a later marker may be waiting for its payload
+		if err := api.awaitGroup(ctx, marker.chainID, 0); err != nil {
+			return "", err
+		}
+	}
 	if _, hasRun := api.Marker(alias); hasRun || receipt == nil || len(receipt.Signed) > 0 { // it has used the nonce
 		return "", err
 	}
@@ -84,7 +89,9 @@ func (api *API) statusOf(ctx context.Context, alias common.Hash) (any, error) {
 // sendSync answers eth_sendRawTransactionSync for an alias. It fails like a transaction that was dropped if the marker does nothing.
 func (api *API) sendSync(req *jsonrpc.Request, alias common.Hash, send func(context.Context) (common.Hash, error)) (methods.Handler, error) {
 	outcome := func(ctx context.Context, alias common.Hash) (any, error) {
-		if reason, _ := api.failureOf(ctx, alias); reason != "" { // receiptOf meets the same refusal
+		if reason, err := api.failureOf(ctx, alias); ledger.ReasonOf(err) != "" {
+			return nil, err
+		} else if reason != "" {
 			return &jsonrpc.Error{Code: jsonrpc.CodeServer, Message: "the transaction was dropped: " + reason, Data: alias}, nil
 		}
 		return api.receiptOf(ctx, alias)

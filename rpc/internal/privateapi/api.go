@@ -69,7 +69,7 @@ func newAPI(x executor, guarded ledger.Guarded, client *geth.Client, box *outbox
 		async:     make(chan struct{}, maxAsync),
 	}
 	api.gate = ledger.NewGate(guarded, api.isSurelyPublic)
-	for marker, alias := range box.Aliases() {
+	for marker, alias := range box.Aliases {
 		api.noteAlias(marker, &alias, true)
 	}
 	return api

@@ -189,12 +189,15 @@ func (api *API) callTrace(ctx context.Context, req *jsonrpc.Request, args *txArg
 	}
 	var failure string
 	trace, err := api.trace(ctx, &config, new(tracers.Context), func(ctx context.Context, hooks *tracing.Hooks) error {
-		result, err := view.TraceCall(ctx, call, view.Block, hooks)
+		result, err := view.TraceCall(ctx, call.Transaction, view.Block, hooks)
 		if err == nil && result.Err != nil {
 			failure = result.Err.Error()
 		}
 		return err
 	})
+	if call.isOutdated(ctx, view.Block) {
+		return api.callTrace(ctx, req, args, block)
+	}
 	return withFailure(trace, api.WithNames(failure)), err
 }
 
