@@ -377,6 +377,12 @@ func (c *consortium) goBack(to uint64) {
 // checkUndisturbed checks the third promise.
 func (l *life) checkUndisturbed() {
 	for _, tx := range l.undisturbed {
+		// A cheat may have repeated the marker that a lost chain had for the same signed transaction, which has then run with that one.
+		if hash, isSigned := l.aliases[tx]; isSigned {
+			if first, _ := l.nodes["A"].Marker(hash); l.aliases[first] == hash {
+				tx = first
+			}
+		}
 		l.wantReceipt(tx, "", l.nodes["A"], l.nodes["B"])
 		for _, party := range ab {
 			if hash, isSigned := l.aliases[tx]; isSigned {
