@@ -132,12 +132,21 @@ func (n *network) gethReplacing(pairs ...string) string {
 
 // gethThrough returns a socket of the test's geth whose requests pass through a function.
 func (n *network) gethThrough(change func(request string) string) string {
-	path := rpctest.SocketPath(n.T, "other.ipc")
-	listener, err := net.Listen("unix", path)
-	if err != nil {
-		n.Fatal(err)
-	}
-	n.Cleanup(func() { listener.Close() })
+	return n.proxyOfGeth(func(client, server net.Conn) {
+		go io.Copy(client, server)
+		for buffer := make([]byte, 1<<16); ; {
+			size, err := client.Read(buffer)
+			if err != nil {
+				return
+			}
+			io.WriteString(server, change(string(buffer[:size])))
+		}
+	})
+}
+
+// proxyOfGeth returns a socket whose clients a function connects with the test's geth.
+func (n *network) proxyOfGeth(connect func(client, server net.Conn)) string {
+	path, listener := n.listen("other.ipc")
 	go func() {
 		for {
 			client, err := listener.Accept()
@@ -150,19 +159,20 @@ func (n *network) gethThrough(change func(request string) string) string {
 				continue
 			}
 			context.AfterFunc(n.Context(), func() { client.Close(); server.Close() })
-			go io.Copy(client, server)
-			go func() {
-				for buffer := make([]byte, 1<<16); ; {
-					size, err := client.Read(buffer)
-					if err != nil {
-						return
-					}
-					io.WriteString(server, change(string(buffer[:size])))
-				}
-			}()
+			go connect(client, server)
 		}
 	}()
 	return path
+}
+
+func (n *network) listen(name string) (string, net.Listener) {
+	path := rpctest.SocketPath(n.T, name)
+	listener, err := net.Listen("unix", path)
+	if err != nil {
+		n.Fatal(err)
+	}
+	n.Cleanup(func() { listener.Close() })
+	return path, listener
 }
 
 func tagsOnlyPair(t *testing.T) (*consortium, *Node) {

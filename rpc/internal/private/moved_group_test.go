@@ -11,8 +11,6 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 
 	"quorumkit.invalid/rpc/internal/geth"
-	"quorumkit.invalid/rpc/internal/outbox"
-	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
 // A and B add D, and the chain id moves. A then loses an earlier payload, and rebuilds. It arrives while requests wait at the group's URL.
@@ -79,13 +77,7 @@ func TestRetriedTransactionKeepsItsStateAfterAnotherChainID(t *testing.T) {
 	c.commit(c.all()...)
 	o, g := lastingOutbox{c, geth.NewClient(c.geth), t.TempDir()}, c.groupAt(a, ab)
 	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
-	nonce := c.nonces[c.account(2)]
-	data, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), Nonce: nonce, Signed: raw}, "", ab)
-	if err != nil {
-		t.Fatal(err)
-	}
-	alias := &outbox.Alias{Hash: hash, ChainID: g.ChainID.Uint64(), From: c.account(3), Nonce: g.FirstNonce}
-	o.send(&outbox.Draft{Signed: c.sign(2, &wire.MarkerAddress, data), Alias: alias}, &outbox.Draft{Signed: o.rivalOf(nonce)})
+	o.dropMarker(g, raw)
 	lose := c.toLose(func() { c.relay(c.nodes["B"], raw, ab) })
 	c.change(c.nodes, "A", withChainID(removing("D", wider)))
 	c.commit(c.all()...)
@@ -142,6 +134,34 @@ func TestNonceOfAContractThatArrivesWhileTheRequestWaits(t *testing.T) {
 	}
 }
 
+// askWhilePayloadReturns has A lose a payload, and returns its answer to a request, or "" for a refusal. B gives the payload back while
+// the request waits for geth's nth answer to a method.
+func (c *consortium) askWhilePayloadReturns(lose func(...string), path, method, params, slowMethod string, nth int32) string {
+	answer, isAsking, goOn := make(chan string, 1), make(chan struct{}), make(chan struct{})
+	var asked atomic.Int32
+	slow := c.gethThrough(func(request string) string {
+		if strings.Contains(request, slowMethod) && asked.Add(1) == nth {
+			close(isAsking)
+			<-goOn
+		}
+		return request
+	})
+	c.withholding("B", []string{"A"}, func() {
+		lose("A")
+		port := OpenPort(c.T, c.nodes["A"], slow, path)
+		go func() { answer <- port(method, params).Get("result").Str }()
+		select {
+		case <-isAsking:
+		case now := <-answer:
+			answer <- now
+		}
+	})
+	c.deliver("B", "A")
+	c.untilFree(c.nodes["A"])
+	close(goOn)
+	return <-answer
+}
+
 // A and B add D, and remove it again, each time with the chain id. A then loses an earlier payload, and rebuilds. It arrives while
 // a request for a nonce from D's time is under way at the group's URL, and geth is slow.
 func TestOldNonceWhenTheChainIDLeavesAndReturnsDuringAWait(t *testing.T) {
@@ -163,30 +183,8 @@ func TestOldNonceWhenTheChainIDLeavesAndReturnsDuringAWait(t *testing.T) {
 	if served != fmt.Sprintf("%#x", g.FirstNonce+1) || c.groupAt(a, ab).Path() != g.Path() {
 		t.Fatal("the scene is wrong:", served)
 	}
-	answer, isAsking, goOn := make(chan string, 1), make(chan struct{}), make(chan struct{})
-	var asked atomic.Int32
-	slow := c.gethThrough(func(request string) string {
-		if strings.Contains(request, "eth_getHeaderByHash") && asked.Add(1) == 2 { // the one just before the group's gate
-			close(isAsking)
-			<-goOn
-		}
-		return request
-	})
-	c.withholding("B", []string{"A"}, func() {
-		lose("A")
-		a = c.nodes["A"]
-		port := OpenPort(t, a, slow, g.Path())
-		go func() { answer <- port("eth_getTransactionCount", params).Get("result").Str }()
-		select {
-		case <-isAsking:
-		case now := <-answer: // a refusal is fine
-			answer <- now
-		}
-	})
-	c.deliver("B", "A")
-	c.untilFree(a)
-	close(goOn)
-	if now := <-answer; now != "" && now != served {
+	// The second request for the header comes just before the group's gate.
+	if now := c.askWhilePayloadReturns(lose, g.Path(), "eth_getTransactionCount", params, "eth_getHeaderByHash", 2); now != "" && now != served {
 		t.Errorf("the nonce at block %d was %s, and is %s", block, served, now)
 	}
 }
@@ -209,30 +207,7 @@ func TestCallRunsWithThePartiesOfALateChange(t *testing.T) {
 	if served != common.BigToHash(g.ChainID).Hex() {
 		t.Fatal("the scene is wrong:", served)
 	}
-	answer, isAsking, goOn := make(chan string, 1), make(chan struct{}), make(chan struct{})
-	var asked atomic.Int32
-	slow := c.gethThrough(func(request string) string {
-		if strings.Contains(request, "eth_getTransactionCount") && asked.Add(1) == 1 {
-			close(isAsking)
-			<-goOn
-		}
-		return request
-	})
-	c.withholding("B", []string{"A"}, func() {
-		lose("A")
-		a = c.nodes["A"]
-		port := OpenPort(t, a, slow, g.Path())
-		go func() { answer <- port("eth_call", params).Get("result").Str }()
-		select {
-		case <-isAsking:
-		case now := <-answer: // a refusal is fine
-			answer <- now
-		}
-	})
-	c.deliver("B", "A")
-	c.untilFree(a)
-	close(goOn)
-	if now := <-answer; now != "" && now != served {
+	if now := c.askWhilePayloadReturns(lose, g.Path(), "eth_call", params, "eth_getTransactionCount", 1); now != "" && now != served {
 		t.Errorf("the call at block %d gave %s, and gives %s", block, served, now)
 	}
 }

@@ -98,22 +98,26 @@ func TestOpeningThatIsKeptUntilAfterARetirementIsReported(t *testing.T) {
 
 var adn = []string{"A", "D", "N"}
 
-// backWithANewKey has A and D remove C, whose key has left, and add its node again with the key N. The chain id moves both times.
-func backWithANewKey(t *testing.T) (c *consortium, g *statedb.Group, contract common.Address) {
-	c = beforeNextKey(t)
-	a, d := c.nodes["A"], c.nodes["D"]
-	_, contract = c.private(a, 0, nil, box, "D")
-	c.commit(c.all()...)
-	c.change(c.nodes, "A", adding("C", contract)) // so both groups of C's node get the id by a change, and rank alike
-	c.commit(c.all()...)
-	g = c.groupAt(a, acd)
+func (c *consortium) removeCAndAddN(contract common.Address) {
 	c.takeAway("C")
-	c.edit("C", hasLeft, a, d)
+	c.edit("C", hasLeft, c.nodes["A"], c.nodes["D"])
 	c.change(c.nodes, "A", removing("C", contract))
 	c.retireC()
 	c.change(c.nodes, "A", adding("N", contract))
 	c.untilFree(c.all()...)
 	c.commit(c.all()...)
+}
+
+// backWithANewKey has A and D remove C, whose key has left, and add its node again with the key N. The chain id moves both times.
+func backWithANewKey(t *testing.T) (c *consortium, g *statedb.Group, contract common.Address) {
+	c = beforeNextKey(t)
+	a := c.nodes["A"]
+	_, contract = c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	c.change(c.nodes, "A", adding("C", contract)) // so both groups of C's node get the id by a change, and rank alike
+	c.commit(c.all()...)
+	g = c.groupAt(a, acd)
+	c.removeCAndAddN(contract)
 	if c.groupAt(c.nodes["N"], adn).Path() != g.Path() {
 		t.Fatal("setup: the chain id has not moved")
 	}
@@ -180,17 +184,11 @@ func TestFormerKeysGroupTakesNoHashInARebuild(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			c := beforeNextKey(t)
-			a, d := c.nodes["A"], c.nodes["D"]
+			a := c.nodes["A"]
 			_, contract := c.private(a, 0, nil, box, acd...)
 			c.commit(c.all()...)
 			g := c.groupAt(a, acd)
-			c.takeAway("C")
-			c.edit("C", hasLeft, a, d)
-			c.change(c.nodes, "A", removing("C", contract))
-			c.retireC()
-			c.change(c.nodes, "A", adding("N", contract))
-			c.untilFree(c.all()...)
-			c.commit(c.all()...)
+			c.removeCAndAddN(contract)
 			signed, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 5))
 			if kind == "creation" {
 				signed, hash = c.signWith(g.ChainID, g.FirstNonce, nil, box)

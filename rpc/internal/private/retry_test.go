@@ -2,7 +2,6 @@ package private
 
 import (
 	"bufio"
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -23,8 +22,8 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/outbox"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
-	"quorumkit.invalid/rpc/internal/rpctest"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -74,6 +73,22 @@ func (o lastingOutbox) rivalOf(nonce uint64) *types.Transaction {
 	return types.MustSignNewTx(o.keys[2], types.LatestSigner(o.config), &types.DynamicFeeTx{
 		ChainID: o.config.ChainID, Nonce: nonce, To: &to, Gas: 100_000, GasFeeCap: big.NewInt(2e11), GasTipCap: big.NewInt(2e9),
 	})
+}
+
+// markerOf returns A's marker for the first transaction that the account 3 has signed for A and B.
+func (o lastingOutbox) markerOf(g *statedb.Group, raw []byte) *outbox.Draft {
+	data, err := o.nodes["A"].deliverNow(o.Context(), &wire.Transaction{From: o.account(2), Nonce: o.nonces[o.account(2)], Signed: raw}, "", ab)
+	if err != nil {
+		o.Fatal(err)
+	}
+	alias := &outbox.Alias{Hash: crypto.Keccak256Hash(raw), ChainID: g.ChainID.Uint64(), From: o.account(3), Nonce: g.FirstNonce}
+	return &outbox.Draft{Signed: o.sign(2, &wire.MarkerAddress, data), Alias: alias}
+}
+
+// dropMarker sends that marker, and replaces it.
+func (o lastingOutbox) dropMarker(g *statedb.Group, raw []byte) {
+	marker := o.markerOf(g, raw)
+	o.send(marker, &outbox.Draft{Signed: o.rivalOf(marker.Signed.Nonce())})
 }
 
 // The application tries to cancel a private transaction, but the proposer has taken its marker already.
@@ -126,18 +141,10 @@ func TestRetriedTransactionKeepsItsState(t *testing.T) {
 			raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
 			if strings.HasPrefix(scene, "stuck") {
 				c.nonces[c.account(2)]++ // the marker waits for an earlier nonce
+				o.send(o.markerOf(g, raw))
+			} else {
+				o.dropMarker(g, raw)
 			}
-			nonce := c.nonces[c.account(2)]
-			data, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), Nonce: nonce, Signed: raw}, "", ab)
-			if err != nil {
-				t.Fatal(err)
-			}
-			alias := &outbox.Alias{Hash: hash, ChainID: g.ChainID.Uint64(), From: c.account(3), Nonce: g.FirstNonce}
-			drafts := []*outbox.Draft{{Signed: c.sign(2, &wire.MarkerAddress, data), Alias: alias}}
-			if strings.HasPrefix(scene, "dropped") {
-				drafts = append(drafts, &outbox.Draft{Signed: o.rivalOf(nonce)})
-			}
-			o.send(drafts...)
 			c.relay(c.nodes["B"], raw, ab)
 			last := c.commit(c.all()...)
 			params, port := fmt.Sprintf(`["%v"]`, hash), o.ports(a)("/")
@@ -175,46 +182,21 @@ func (s markerSigner) MarkerKey() hexutil.Bytes { return s.key }
 
 // signingOutbox returns an outbox that signs markers with the account 2, and a client of the test's geth that lists the account 4.
 func (c *consortium) signingOutbox() (*geth.Client, *outbox.Outbox) {
-	listen := func(name string) (string, net.Listener) {
-		path := rpctest.SocketPath(c.T, name)
-		listener, err := net.Listen("unix", path)
-		if err != nil {
-			c.Fatal(err)
-		}
-		c.Cleanup(func() { listener.Close() })
-		return path, listener
-	}
-	signerPath, signing := listen("signer.ipc")
+	signerPath, signing := c.listen("signer.ipc")
 	signer := rpc.NewServer()
 	signer.RegisterName("account", markerSigner{crypto.FromECDSA(c.keys[2])})
 	go signer.ServeListener(signing)
 	c.Cleanup(signer.Stop)
-	gethPath, proxy := listen("accounts.ipc")
-	go func() {
-		for {
-			client, err := proxy.Accept()
+	client := geth.NewClient(c.proxyOfGeth(func(client, server net.Conn) {
+		go io.Copy(server, client)
+		for lines := bufio.NewReader(server); ; {
+			line, err := lines.ReadString('\n')
 			if err != nil {
 				return
 			}
-			server, err := net.Dial("unix", c.geth)
-			if err != nil {
-				client.Close()
-				continue
-			}
-			context.AfterFunc(c.Context(), func() { client.Close(); server.Close() })
-			go io.Copy(server, client)
-			go func() {
-				for lines := bufio.NewReader(server); ; {
-					line, err := lines.ReadString('\n')
-					if err != nil {
-						return
-					}
-					io.WriteString(client, strings.ReplaceAll(line, `"result":[]`, fmt.Sprintf(`"result":["%v"]`, c.account(4))))
-				}
-			}()
+			io.WriteString(client, strings.ReplaceAll(line, `"result":[]`, fmt.Sprintf(`"result":["%v"]`, c.account(4))))
 		}
-	}()
-	client := geth.NewClient(gethPath)
+	}))
 	box, err := outbox.Open(client, outbox.Settings{Directory: c.TempDir(), Signer: geth.NewClient(signerPath)})
 	if err != nil {
 		c.Fatal(err)
@@ -222,15 +204,30 @@ func (c *consortium) signingOutbox() (*geth.Client, *outbox.Outbox) {
 	return client, box
 }
 
+// replaceFirstMarker has a signing outbox send a transfer with the nonce of its first marker.
+func (c *consortium) replaceFirstMarker(sent *outbox.Outbox) {
+	var rival map[string]json.RawMessage
+	json.Unmarshal(fmt.Appendf(nil, `{"from":"%v","to":"%v","nonce":"0x%x","maxFeePerGas":"0x2e90edd000","maxPriorityFeePerGas":"0x77359400"}`,
+		c.account(2), c.account(1), c.nonces[c.account(2)]), &rival)
+	if _, err := sent.Send(c.Context(), &outbox.Draft{Fields: rival, IsOwn: true}); err != nil {
+		c.Fatal(err)
+	}
+}
+
+// boxWithNode2 returns a contract of A and B, and their group. A has the URL /private/node2 for it.
+func boxWithNode2(t *testing.T) (*consortium, common.Address, *statedb.Group) {
+	c, a := tagsOnlyPair(t)
+	c.edit("B", func(m *fakeManager) { m.name = "node2" }, c.all()...)
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	return c, contract, c.groupAt(a, ab)
+}
+
 // A's marker is dropped, the application retries at B, and the transaction runs there. A lacks B's payload, and has not restarted.
 func TestPausedGroupsURLDoesNotCallARetriedTransactionDropped(t *testing.T) {
 	t.Parallel()
-	c, a := tagsOnlyPair(t)
-	b := c.nodes["B"]
-	c.edit("B", func(m *fakeManager) { m.name = "node2" }, a, b)
-	_, contract := c.private(a, 0, nil, box, "B")
-	c.commit(c.all()...)
-	g := c.groupAt(a, ab)
+	c, contract, g := boxWithNode2(t)
+	a, b := c.nodes["A"], c.nodes["B"]
 	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
 	client, sent := c.signingOutbox()
 	urls := OpenURLsWith(t, a, client, sent)
@@ -238,12 +235,7 @@ func TestPausedGroupsURLDoesNotCallARetriedTransactionDropped(t *testing.T) {
 	if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))); answer.Get("result").Str != hash.Hex() {
 		t.Fatal("the scene is wrong:", answer.Raw)
 	}
-	var rival map[string]json.RawMessage // it takes the marker's nonce
-	json.Unmarshal(fmt.Appendf(nil, `{"from":"%v","to":"%v","nonce":"0x%x","maxFeePerGas":"0x2e90edd000","maxPriorityFeePerGas":"0x77359400"}`,
-		c.account(2), c.account(1), c.nonces[c.account(2)]), &rival)
-	if _, err := sent.Send(t.Context(), &outbox.Draft{Fields: rival, IsOwn: true}); err != nil {
-		t.Fatal(err)
-	}
+	c.replaceFirstMarker(sent)
 	c.commit(c.all()...)
 	if state := port("quorumkit_transactionStatus", params); state.Get("result.state").Str != "dropped" {
 		t.Fatal("the scene is wrong:", state.Raw)
@@ -277,13 +269,7 @@ func TestStrangerHoldsNoStateOfAnotherGroupsTransaction(t *testing.T) {
 	c.commit(c.all()...)
 	o, g := lastingOutbox{c, geth.NewClient(c.geth), t.TempDir()}, c.groupAt(a, ab)
 	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
-	nonce := c.nonces[c.account(2)]
-	data, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), Nonce: nonce, Signed: raw}, "", ab)
-	if err != nil {
-		t.Fatal(err)
-	}
-	alias := &outbox.Alias{Hash: hash, ChainID: g.ChainID.Uint64(), From: c.account(3), Nonce: g.FirstNonce}
-	o.send(&outbox.Draft{Signed: c.sign(2, &wire.MarkerAddress, data), Alias: alias}, &outbox.Draft{Signed: o.rivalOf(nonce)})
+	o.dropMarker(g, raw)
 	c.commit(c.all()...)
 	port, params := o.ports(a)("/"), fmt.Sprintf(`["%v"]`, hash)
 	if before := port("quorumkit_transactionStatus", params); before.Get("result.state").Str != "dropped" {
@@ -300,12 +286,8 @@ func TestStrangerHoldsNoStateOfAnotherGroupsTransaction(t *testing.T) {
 // sends both again at B, where they succeed. A lacks B's payloads.
 func TestMarkerThatDidNothingIsDoubtedInAPause(t *testing.T) {
 	t.Parallel()
-	c, a := tagsOnlyPair(t)
-	b := c.nodes["B"]
-	c.edit("B", func(m *fakeManager) { m.name = "node2" }, a, b)
-	_, contract := c.private(a, 0, nil, box, "B")
-	c.commit(c.all()...)
-	g := c.groupAt(a, ab)
+	c, contract, g := boxWithNode2(t)
+	a, b := c.nodes["A"], c.nodes["B"]
 	first, firstHash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
 	second, hash := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(0, 5))
 	client, sent := c.signingOutbox()
@@ -317,12 +299,7 @@ func TestMarkerThatDidNothingIsDoubtedInAPause(t *testing.T) {
 			t.Fatal("the scene is wrong:", answer.Raw)
 		}
 	}
-	var rival map[string]json.RawMessage // it takes the first marker's nonce
-	json.Unmarshal(fmt.Appendf(nil, `{"from":"%v","to":"%v","nonce":"0x%x","maxFeePerGas":"0x2e90edd000","maxPriorityFeePerGas":"0x77359400"}`,
-		c.account(2), c.account(1), c.nonces[c.account(2)]), &rival)
-	if _, err := sent.Send(t.Context(), &outbox.Draft{Fields: rival, IsOwn: true}); err != nil {
-		t.Fatal(err)
-	}
+	c.replaceFirstMarker(sent)
 	c.commit(c.all()...)
 	state := port("quorumkit_transactionStatus", params)
 	if !strings.Contains(state.Get("result.reason").Str, "its nonce is not used") {
@@ -353,12 +330,8 @@ func TestMarkerThatDidNothingIsDoubtedInAPause(t *testing.T) {
 // application sends both at B too. One block has A's second marker, which does nothing, and then B's, whose payloads A lacks.
 func TestSyncCallsNoTransactionDroppedInAPause(t *testing.T) {
 	t.Parallel()
-	c, a := tagsOnlyPair(t)
-	b := c.nodes["B"]
-	c.edit("B", func(m *fakeManager) { m.name = "node2" }, a, b)
-	_, contract := c.private(a, 0, nil, box, "B")
-	c.commit(c.all()...)
-	g := c.groupAt(a, ab)
+	c, contract, g := boxWithNode2(t)
+	a, b := c.nodes["A"], c.nodes["B"]
 	first, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
 	second, hash := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(0, 5))
 	client, sent := c.signingOutbox()
@@ -379,12 +352,7 @@ func TestSyncCallsNoTransactionDroppedInAPause(t *testing.T) {
 		marker = common.HexToHash(state.Get("result.hash").Str)
 		return state.Get("result.state").Str == "pending"
 	})
-	var rival map[string]json.RawMessage // it takes the first marker's nonce
-	json.Unmarshal(fmt.Appendf(nil, `{"from":"%v","to":"%v","nonce":"0x%x","maxFeePerGas":"0x2e90edd000","maxPriorityFeePerGas":"0x77359400"}`,
-		c.account(2), c.account(1), c.nonces[c.account(2)]), &rival)
-	if _, err := sent.Send(t.Context(), &outbox.Draft{Fields: rival, IsOwn: true}); err != nil {
-		t.Fatal(err)
-	}
+	c.replaceFirstMarker(sent)
 	c.withholding("B", []string{"A"}, func() {
 		c.relay(b, first, ab)
 		c.relay(b, second, ab)
@@ -412,18 +380,9 @@ func TestRestartKeepsTheLatestMarker(t *testing.T) {
 	c.commit(c.all()...)
 	o, g := lastingOutbox{c, geth.NewClient(c.geth), t.TempDir()}, c.groupAt(a, ab)
 	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
-	alias := &outbox.Alias{Hash: hash, ChainID: g.ChainID.Uint64(), From: c.account(3), Nonce: g.FirstNonce}
-	draft := func() *outbox.Draft {
-		data, err := a.deliverNow(t.Context(), &wire.Transaction{From: c.account(2), Nonce: c.nonces[c.account(2)], Signed: raw}, "", ab)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return &outbox.Draft{Signed: c.sign(2, &wire.MarkerAddress, data), Alias: alias}
-	}
-	nonce := c.nonces[c.account(2)]
-	o.send(draft(), &outbox.Draft{Signed: o.rivalOf(nonce)})
+	o.dropMarker(g, raw)
 	c.commit(c.all()...)
-	o.send(draft())
+	o.send(o.markerOf(g, raw))
 	params, states := fmt.Sprintf(`["%v"]`, hash), map[string]int{}
 	for range 40 { // each is a start
 		states[o.ports(a)(g.Path())("quorumkit_transactionStatus", params).Get("result.state").Str]++
