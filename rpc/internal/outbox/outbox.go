@@ -187,11 +187,13 @@ func (o *Outbox) Aliases(yield func(common.Hash, Alias) bool) {
 	o.mu.Lock()
 	var all []record
 	for r := range o.records {
-		all = append(all, *r)
+		if r.Alias != nil {
+			all = append(all, *r)
+		}
 	}
-	o.mu.Unlock()
+	o.mu.Unlock() // the caller may use the outbox
 	for _, r := range all {
-		if r.Alias != nil && !yield(r.Hash, *r.Alias) {
+		if !yield(r.Hash, *r.Alias) {
 			return
 		}
 	}

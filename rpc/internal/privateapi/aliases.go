@@ -80,8 +80,10 @@ func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
 func (api *API) statusOf(ctx context.Context, alias common.Hash) (any, error) {
 	reason, err := api.failureOf(ctx, alias)
 	marker, _ := api.chainHash(alias)
-	if reason != "" || ledger.ReasonOf(err) != "" {
-		return map[string]any{"hash": marker, "state": "dropped", "reason": reason}, err
+	if ledger.ReasonOf(err) != "" {
+		return nil, err
+	} else if reason != "" {
+		return map[string]any{"hash": marker, "state": "dropped", "reason": reason}, nil
 	}
 	return api.outbox.Status(ctx, cmp.Or(marker, alias))
 }

@@ -24,8 +24,8 @@ import (
 const payloadHashLength = 64
 
 // awaitAliases returns an error if a hash may be an alias that the node does not know yet, or whose marker geth is fetching again.
-// The plain URL does not wait for groups that are held, as clients also ask there for public transactions that have not arrived.
-// After a wait, geth may know a hash that it has denied before.
+// The plain URL waits for a held group only if this node has sent the hash to it, as clients also ask there for public transactions
+// that have not arrived. After a wait, geth may know a hash that it has denied before.
 func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited bool, _ error) {
 	_, hasRun := api.Marker(hash)
 	// The transaction may have run with another party's marker, which the node forgets only in a repair or a restore.

@@ -281,12 +281,17 @@ func (r *blockRun) checkChainID(t *wire.Transaction) error {
 		return nil
 	}
 	claim, err := r.changing.claimOf(&r.Registry, r.State, t.Parties)
-	g, groupErr := r.State.Group(wire.PartiesHash(t.Parties))
+	if err == nil && claim.At != 0 {
+		return errNeedsHeld
+	} else if err != nil || !r.Registry.WasRetiredBefore(t.Parties, r.block.Number()) {
+		return err
+	}
 	// See Registry.hasPassedOn. The group of a retired key may have lost its id unseen, and the id may be coming back.
-	mayReturn := r.Registry.WasRetiredBefore(t.Parties, r.block.Number()) && slices.ContainsFunc(r.changing, func(change FirstWait) bool {
+	g, err := r.State.Group(wire.PartiesHash(t.Parties))
+	mayReturn := func(change FirstWait) bool {
 		return !change.IsNotice() && r.Registry.MayBring(change.Waiting, g.Origin)
-	})
-	if err = cmp.Or(err, groupErr); err == nil && (claim.At != 0 || mayReturn) {
+	}
+	if err == nil && slices.ContainsFunc(r.changing, mayReturn) {
 		return errNeedsHeld
 	}
 	return err
