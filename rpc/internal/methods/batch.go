@@ -26,6 +26,7 @@ type BatchLimits struct {
 // batchItem is a request of a batch.
 type batchItem struct {
 	req       *jsonrpc.Request
+	given     jsonrpc.Request // before any route has changed it
 	handler   Handler
 	response  []byte
 	forwarded bool
@@ -42,14 +43,21 @@ func (t *Table) AnswerBatch(ctx context.Context, reqs []*jsonrpc.Request, module
 		return jsonrpc.Join([][]byte{firstCall(reqs).Response(nil, jsonrpc.Errorf(jsonrpc.CodeInvalidRequest, "batch too large"))})
 	}
 	ctx, start := t.context(ctx), time.Now()
+	isOutdated := t.watch(ctx, reqs...)
 	items := t.runBatch(ctx, reqs, modules, limits.MaxResponseSize)
-	responses := make([][]byte, len(items))
-	for i, item := range items {
+	for i := range items {
+		item := &items[i]
 		if item.forwarded {
 			item.response = t.amend(ctx, item.req, item.response, start)
 		}
 		if !item.refused {
 			item.response = t.finish(ctx, item.req, t.amendPast(ctx, item.req, item.response))
+		}
+	}
+	responses, mustRepeat := make([][]byte, len(items)), isOutdated()
+	for i, item := range items {
+		if mustRepeat && !item.refused && t.canRepeat(item.req) {
+			item.response = t.repeat(ctx, item.given, start)
 		}
 		t.logWrite(auth.FromContext(ctx), item.req, item.response)
 		if !item.req.IsNotification() {
@@ -86,7 +94,7 @@ func (t *Table) runBatch(ctx context.Context, reqs []*jsonrpc.Request, modules [
 			finishGroup(i)
 		}
 		item := &items[i]
-		item.req = req
+		item.req, item.given = req, *req
 		var err error
 		if maxSize > 0 && size > maxSize {
 			err = jsonrpc.Errorf(jsonrpc.CodeResponseTooLarge, "response too large")

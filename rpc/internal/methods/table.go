@@ -44,6 +44,8 @@ type Method struct {
 	Amend func(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte
 	// Concurrent is set if requests do not affect each other, so that neighbours in a batch can run concurrently.
 	Concurrent bool
+	// HasEffect is set if the method changes something although it needs only the right to read, as one that makes a filter does.
+	HasEffect bool
 	// Right is what an API key needs for the method. No key can call a method without a right. A method that is added under a
 	// name that has a right already leaves it empty.
 	Right auth.Right
@@ -62,6 +64,9 @@ type Table struct {
 	Context func(context.Context) context.Context
 	// Finish returns the response that the client gets in place of any other. It may be nil, and [Ask] leaves it out.
 	Finish func(ctx context.Context, req *jsonrpc.Request, response []byte) []byte
+	// Watch is called before a read begins. If its result reports afterwards that the read is outdated, the read runs again from
+	// its start. It may be nil, and [Ask] leaves it out.
+	Watch func(context.Context) (isOutdated func() bool)
 	// Past is nil unless the chain continues another one.
 	Past Past
 
@@ -130,6 +135,7 @@ func (t *Table) Add(name string, m Method) {
 	}
 	e.Concurrent = e.Concurrent || m.Concurrent
 	e.Private = e.Private || m.Private
+	e.HasEffect = e.HasEffect || m.HasEffect
 	t.hasPrivate = t.hasPrivate || m.Private
 	t.methods[name] = e
 }
@@ -137,8 +143,12 @@ func (t *Table) Add(name string, m Method) {
 // Answer returns the response to a request from a client that may use these API modules. It returns nil for a notification.
 func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []string) []byte {
 	ctx, start := t.context(ctx), time.Now()
+	given, isOutdated := *req, t.watch(ctx, req)
 	handler, err := t.resolve(ctx, req, modules)
 	response := t.finish(ctx, req, t.respond(ctx, req, handler, err, start))
+	if err == nil && isOutdated() {
+		response = t.repeat(ctx, given, start)
+	}
 	t.logWrite(auth.FromContext(ctx), req, response)
 	if req.IsNotification() {
 		return nil

@@ -105,7 +105,7 @@ func (o *Outbox) MarkerSender(ctx context.Context, fallback common.Address, prev
 	if o.update(previous, func(e *entry) { earlier = e.From }); earlier == sender || earlier != fallback && earlier != key.address {
 		return sender, nil
 	}
-	if s, err := o.status(ctx, previous); err != nil || s.State != "included" { // the outbox hears of a block a moment late
+	if s, err := o.Status(ctx, previous); err != nil || s.State != "included" { // the outbox hears of a block a moment late
 		return earlier, err
 	}
 	return sender, nil

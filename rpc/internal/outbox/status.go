@@ -19,8 +19,8 @@ const (
 	maxStuckListed    = 20
 )
 
-// status is the result of quorumkit_transactionStatus.
-type status struct {
+// Status is the result of quorumkit_transactionStatus.
+type Status struct {
 	Hash          common.Hash     `json:"hash"`
 	State         string          `json:"state"` // pending, waiting, included, dropped or unknown
 	From          common.Address  `json:"from,omitzero"`
@@ -37,17 +37,12 @@ func (o *Outbox) transactionStatus(req *jsonrpc.Request) (methods.Handler, error
 	if err := req.DecodeParams(&hash); err != nil || hash == nil {
 		return nil, cmp.Or(err, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the argument is the hash of a transaction"))
 	}
-	return func(ctx context.Context) (any, error) { return o.status(ctx, *hash) }, nil
+	return func(ctx context.Context) (any, error) { return o.Status(ctx, *hash) }, nil
 }
 
-// Status returns the result of quorumkit_transactionStatus.
-func (o *Outbox) Status(ctx context.Context, hash common.Hash) (any, error) {
-	return o.status(ctx, hash)
-}
-
-// status returns the state of a transaction. The chain has the last word: another node may have put a transaction into a block
+// Status returns the state of a transaction. The chain has the last word: another node may have put a transaction into a block
 // after this node had dropped it.
-func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) {
+func (o *Outbox) Status(ctx context.Context, hash common.Hash) (*Status, error) {
 	// The outbox is read first, as a transaction leaves it only after its block.
 	var e entry
 	o.mu.Lock()
@@ -65,12 +60,12 @@ func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) 
 	if inGeth != nil {
 		e.From, e.Nonce = inGeth.From, uint64(inGeth.Nonce)
 	} else if !isKnown {
-		return &status{Hash: hash, State: "unknown"}, nil
+		return &Status{Hash: hash, State: "unknown"}, nil
 	} else if !e.hasSender() {
 		o.byAccount(0)
 		o.update(hash, func(kept *entry) { e.From = kept.From })
 	}
-	s := &status{Hash: hash, State: "pending", From: e.From, Nonce: (*hexutil.Uint64)(&e.Nonce), Since: e.Accepted}
+	s := &Status{Hash: hash, State: "pending", From: e.From, Nonce: (*hexutil.Uint64)(&e.Nonce), Since: e.Accepted}
 	if inGeth != nil && inGeth.BlockNumber != nil {
 		s.State, s.BlockNumber = "included", inGeth.BlockNumber
 		return s, nil
@@ -116,9 +111,9 @@ func (o *Outbox) summary(req *jsonrpc.Request) (methods.Handler, error) {
 		})
 		o.mu.Unlock()
 		oldest := slices.SortedFunc(maps.Values(first), func(a, b record) int { return cmp.Compare(a.Accepted, b.Accepted) })
-		stuck := []*status{}
+		stuck := []*Status{}
 		for _, e := range oldest[:min(len(oldest), maxStuckListed)] {
-			s, err := o.status(ctx, e.Hash)
+			s, err := o.Status(ctx, e.Hash)
 			if err != nil {
 				return nil, err
 			}

@@ -6,10 +6,10 @@ import (
 	"encoding/json"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
@@ -33,6 +33,13 @@ func (api *API) chainHash(alias common.Hash) (common.Hash, bool) {
 	}
 	sent, isSent := api.aliases.Get(alias) // it has not run yet
 	return sent.hash, isSent
+}
+
+// isOvertaken reports whether an alias has run with another marker than the one with some receipt of geth's.
+func (api *API) isOvertaken(alias common.Hash, public json.RawMessage) bool {
+	marker, hasRun := api.Marker(alias)
+	own, _ := hashAndRecipient(public)
+	return hasRun && marker != own
 }
 
 // failureOf returns the reason if this node's marker for an alias has run without using the nonce, and no other marker has used it.
@@ -65,25 +72,26 @@ func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
 	}
 	return func(ctx context.Context) (any, error) {
 		status, err := api.statusOf(ctx, alias)
-		state := gjson.GetBytes(jsonrpc.Marshal(status), "state").Str
-		if err != nil || state == "included" || state != "unknown" && state != "dropped" && !api.aliases.Contains(alias) {
-			return status, err
+		if err != nil {
+			return nil, err
+		} else if state := status.State; state == "included" || state != "unknown" && state != "dropped" && !api.aliases.Contains(alias) {
+			return status, nil
 		}
 		// An application sends a payment again that the node does not know or has dropped, so a node that is behind must not say that.
-		if hasWaited, err := api.awaitAliases(ctx, alias); !hasWaited || err != nil {
-			return status, err
+		if err := api.awaitAliases(ctx, alias); err != nil {
+			return nil, err
 		}
 		return api.statusOf(ctx, alias)
 	}, nil
 }
 
-func (api *API) statusOf(ctx context.Context, alias common.Hash) (any, error) {
+func (api *API) statusOf(ctx context.Context, alias common.Hash) (*outbox.Status, error) {
 	reason, err := api.failureOf(ctx, alias)
 	marker, _ := api.chainHash(alias)
 	if ledger.ReasonOf(err) != "" {
 		return nil, err
 	} else if reason != "" {
-		return map[string]any{"hash": marker, "state": "dropped", "reason": reason}, nil
+		return &outbox.Status{Hash: marker, State: "dropped", Reason: reason}, nil
 	}
 	return api.outbox.Status(ctx, cmp.Or(marker, alias))
 }
@@ -98,7 +106,9 @@ func (api *API) sendSync(req *jsonrpc.Request, alias common.Hash, send func(cont
 		}
 		return api.receiptOf(ctx, alias)
 	}
-	wait, err := api.outbox.Sync(req, alias, outcome, send)
+	wait, err := api.outbox.Sync(req, alias, func(ctx context.Context, alias common.Hash) (any, error) {
+		return untilCurrent(ctx, api, func() (any, error) { return outcome(ctx, alias) })
+	}, send)
 	if err != nil {
 		return nil, err
 	}

@@ -115,6 +115,7 @@ func Start(
 
 // Register adds the private methods to a table.
 func (api *API) Register(table *methods.Table) {
+	table.Watch = api.watch
 	table.Add("eth_storageRoot", methods.Method{Route: api.publicStorageRoot})
 	for name, method := range map[string]methods.Method{
 		"eth_sendTransaction":           {Route: api.sendTransaction},
@@ -151,11 +152,11 @@ func (api *API) Register(table *methods.Table) {
 		"quorumkit_transactionStatus":      {Route: api.statusByAlias},
 
 		"eth_getLogs":          {Route: api.getLogs},
-		"eth_newFilter":        {Route: api.newFilter},
-		"eth_getFilterChanges": {Route: api.filterChanges},
+		"eth_newFilter":        {Route: api.newFilter, HasEffect: true},
+		"eth_getFilterChanges": {Route: api.filterChanges, HasEffect: true},
 		"eth_getFilterLogs":    {Route: api.filterLogs},
-		"eth_uninstallFilter":  {Route: api.uninstallFilter},
-		"eth_subscribe":        {Route: api.subscribe},
+		"eth_uninstallFilter":  {Route: api.uninstallFilter, HasEffect: true},
+		"eth_subscribe":        {Route: api.subscribe, HasEffect: true},
 
 		"eth_getContractPrivacyMetadata":  {Right: auth.Read, Route: api.privacyMetadata},
 		"eth_getPrivacyPrecompileAddress": {Right: auth.Read, Route: methods.Constant(wire.MarkerAddress)},

@@ -127,6 +127,10 @@ func (x *fakeExecutor) KnowsAllContracts() bool { return !x.syncing && x.Block()
 
 func (x *fakeExecutor) Reached() uint64 { return x.Block() }
 
+func (x *fakeExecutor) WatchCatchUp() func() bool { return func() bool { return false } }
+
+func (x *fakeExecutor) TenuresOf(uint64) ([]statedb.Tenure, error) { return nil, nil }
+
 func (x *fakeExecutor) Block() uint64 {
 	x.Lock()
 	defer x.Unlock()

@@ -28,6 +28,7 @@ type directory interface {
 	Status() private.Status
 	Block() uint64
 	Reached() uint64
+	WatchCatchUp() (hasCaughtUp func() bool)
 	KnowsAllContracts() bool
 	Blocks(ctx context.Context) <-chan statedb.Block
 	Contract(a common.Address) (parties []string, isPrivate bool)
@@ -55,6 +56,7 @@ type groupReader interface {
 	GroupFacts(parties []string) (contracts int, isFinal bool)
 	HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, error)
 	ChainOf(g *statedb.Group) (statedb.GroupChain, error)
+	TenuresOf(chainID uint64) ([]statedb.Tenure, error)
 	PastChain(chainID uint64) (statedb.GroupChain, error)
 }
 

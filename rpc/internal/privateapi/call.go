@@ -239,10 +239,8 @@ func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrH
 	if err != nil {
 		return nil, err
 	}
-	result, err := view.Call(ctx, call.Transaction, view.Block)
-	if call.isOutdated(ctx, view.Block) {
-		return api.try(ctx, args, block)
-	} else if err != nil {
+	result, err := view.Call(ctx, call, view.Block)
+	if err != nil {
 		return nil, err
 	}
 	if errors.Is(result.Err, vm.ErrExecutionReverted) {
@@ -251,23 +249,8 @@ func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrH
 	return result, result.Err
 }
 
-// A preparedCall is a call for the executor.
-type preparedCall struct {
-	*wire.Transaction
-	url *privateURL // if that has chosen the parties
-}
-
-// isOutdated reports whether the call has to run again, as a late change has given its URL other parties at its block meanwhile.
-func (c preparedCall) isOutdated(ctx context.Context, block uint64) bool {
-	if c.url == nil || c.url.listed != nil {
-		return false
-	}
-	now, err := c.url.partiesAfter(ctx, block)
-	return ctx.Err() == nil && (err != nil || !slices.Equal(now, c.Parties))
-}
-
 // callAt returns the call for the executor, and the view of its block.
-func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*preparedCall, *ledger.View, error) {
+func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*wire.Transaction, *ledger.View, error) {
 	scope := ledger.Scope{ReadsState: true} // the executor judges the contracts that these call
 	if args.To != nil && *args.To == multicall3 {
 		scope.Addresses = slices.DeleteFunc(addressesIn(args.Data), func(a common.Address) bool { return !api.isPrivate(a) })
@@ -284,8 +267,7 @@ func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumber
 	if err := args.Overrides.Check(); err != nil {
 		return nil, nil, err
 	}
-	transaction := args.Transaction
-	call := preparedCall{Transaction: &transaction}
+	call := args.Transaction
 	if block != nil {
 		tag, _ := block.Number()
 		call.AtBlockTime = tag != rpc.LatestBlockNumber && tag != rpc.PendingBlockNumber
@@ -300,7 +282,6 @@ func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumber
 	}
 	if args.parties != nil && !hasOwn {
 		if u := urlOf(ctx); u != nil && args.GroupChain {
-			call.url = u
 			call.Parties, err = u.partiesAfter(ctx, view.Block)
 		} else if err = api.resolveNames(ctx, args.parties); err == nil {
 			call.Parties, err = api.PartiesOfNew(ctx, args.from, args.to)

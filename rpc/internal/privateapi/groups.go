@@ -56,16 +56,6 @@ func (u *privateURL) latestGroup(ctx context.Context, patience time.Duration) (*
 	return u.api.GroupWithChainID(ctx, u.groupID, u.api.Block()) // the change may have run meanwhile
 }
 
-// hasMoved reports whether the URL no longer has some parties with a chain id. A change can run while a request waits at the gate, and
-// the request then has to begin again.
-func (u *privateURL) hasMoved(ctx context.Context, parties []string, chainID *big.Int) bool {
-	if g, err := u.api.GroupOf(parties, u.api.Block()); err == nil && g.ChainID.Cmp(chainID) == 0 {
-		return false
-	}
-	g, err := u.latestGroup(ctx, 0)
-	return ctx.Err() == nil && (err != nil || g.ChainID.Cmp(chainID) != 0 || !slices.Equal(g.Parties, parties))
-}
-
 // partiesAfter returns the parties whose state the URL shows after a block. Those of a group's URL change over time.
 func (u *privateURL) partiesAfter(ctx context.Context, block uint64) ([]string, error) {
 	g, err := u.latestGroup(ctx, u.api.Patience)
@@ -89,7 +79,9 @@ func (api *API) awaitChainID(ctx context.Context, patience time.Duration, partie
 
 // awaitGroup refuses while results of the group with a chain id may be missing. If no group has the id now, any may have had it.
 func (api *API) awaitGroup(ctx context.Context, chainID uint64, patience time.Duration) error {
-	_, err := (&privateURL{api: api, groupID: chainID}).enter(ctx, api.Block(), patience)
+	u := &privateURL{api: api, groupID: chainID}
+	ctx = withURL(ctx, u)
+	_, err := untilCurrent(ctx, api, func() (groupView, error) { return u.enter(ctx, api.Block(), patience) })
 	if err != nil && ledger.ReasonOf(err) == "" {
 		return unlessPublic(api.gate.Enter(ctx, api.Block(), ledger.Scope{AllGroups: true}, patience))
 	}
@@ -120,13 +112,18 @@ func (g *group) wrongChain(given *big.Int) error {
 	return refuse(text+"set that chain id in the tool or wallet", given, g.chainID)
 }
 
-// groupOf returns the latest group of this node and these recipients, which are names or keys.
-func (api *API) groupOf(ctx context.Context, recipients []string, patience time.Duration) (*statedb.Group, error) {
+// partiesOf returns all parties of a new contract for these recipients, which are names or keys.
+func (api *API) partiesOf(ctx context.Context, recipients []string) ([]string, error) {
 	keys, err := api.keysOf(ctx, recipients)
 	if err != nil {
 		return nil, err
 	}
-	all, err := api.PartiesOfNew(ctx, "", keys)
+	return api.PartiesOfNew(ctx, "", keys)
+}
+
+// groupOf returns the latest group of this node and these recipients.
+func (api *API) groupOf(ctx context.Context, recipients []string, patience time.Duration) (*statedb.Group, error) {
+	all, err := api.partiesOf(ctx, recipients)
 	if err == nil {
 		err = api.awaitChainID(ctx, patience, all...)
 	}

@@ -35,9 +35,7 @@ func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Dura
 	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties, WholeChain: true}, patience); err != nil {
 		return v, err
 	}
-	if v.chain, err = u.api.ChainOf(v.group); err == nil && u.hasMoved(ctx, v.group.Parties, v.group.ChainID) {
-		return u.enter(ctx, block, patience)
-	}
+	v.chain, err = u.api.ChainOf(v.group)
 	return v, err
 }
 

@@ -227,14 +227,14 @@ func (api *API) newLogCursor(ctx context.Context, query *filters.FilterCriteria)
 	if _, err := viewedChain(ctx); err != nil {
 		return nil, err
 	}
-	reached := api.Reached()
-	head, err := api.geth.BlockNumber(ctx)
-	if err == nil && head < reached { // the blocks of a repair are no new ones
-		scope := ledger.Scope{Addresses: query.Addresses, AllGroups: len(query.Addresses) == 0}
-		if err = unlessPublic(api.gate.Enter(ctx, 0, scope, api.Patience)); err == nil {
-			head, err = api.geth.BlockNumber(ctx)
+	head, err := untilCurrent(ctx, api, func() (uint64, error) {
+		reached := api.Reached()
+		head, err := api.geth.BlockNumber(ctx)
+		if err == nil && head < reached { // the blocks of a repair are no new ones
+			err = unlessPublic(api.gate.Enter(ctx, 0, ledger.Scope{Addresses: query.Addresses, AllGroups: len(query.Addresses) == 0}, api.Patience))
 		}
-	}
+		return head, err
+	})
 	next := head + 1
 	if first := query.FromBlock; first != nil && first.Sign() > 0 {
 		next = max(next, first.Uint64())
@@ -244,7 +244,19 @@ func (api *API) newLogCursor(ctx context.Context, query *filters.FilterCriteria)
 
 // advance returns the new logs up to a block. Private logs that are not available now stay for a later call.
 func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
-	ctx = context.WithValue(ctx, urlKey{}, c.url)
+	ctx = withURL(ctx, c.url)
+	var moved logCursor
+	logs, err := untilCurrent(ctx, c.api, func() ([]any, error) {
+		moved = *c
+		return moved.read(ctx, head)
+	})
+	if err == nil {
+		*c = moved
+	}
+	return logs, err
+}
+
+func (c *logCursor) read(ctx context.Context, head uint64) ([]any, error) {
 	if last := c.query.ToBlock; last != nil && last.Sign() >= 0 {
 		head = min(head, last.Uint64())
 	}
@@ -253,7 +265,7 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 		c.api.gate.Enter(ctx, head, lists, c.api.Patience)
 	}
 	if c.ordering != nil {
-		return c.advanceInOrder(ctx, head)
+		return c.readInOrder(ctx, head)
 	}
 	executed := min(head, c.api.Block())
 	if c.url != nil {
@@ -283,8 +295,8 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 	return mergeLogs(public, private), nil
 }
 
-// advanceInOrder is advance for the ordered URL.
-func (c *logCursor) advanceInOrder(ctx context.Context, head uint64) ([]any, error) {
+// readInOrder is read for the ordered URL.
+func (c *logCursor) readInOrder(ctx context.Context, head uint64) ([]any, error) {
 	logs := []any{}
 	_, err := c.ordering.enter(ctx, head, 0)
 	if hasNotRun(err) {

@@ -45,9 +45,9 @@ func (api *API) receiptByHash(ctx context.Context, hash common.Hash, convert rec
 		return receipt, err
 	}
 	// The marker has run by now, so the executor knows whether it is the one that counts; see aliases.go.
-	if marker, hasRun := api.Marker(hash); !hasRun {
+	if _, hasRun := api.Marker(hash); !hasRun {
 		return nil, nil
-	} else if marker != common.HexToHash(gjson.GetBytes(public, "transactionHash").Str) {
+	} else if api.isOvertaken(hash, public) {
 		return api.receiptByHash(ctx, hash, convert)
 	}
 	return withHash(receipt, hash), nil

@@ -107,51 +107,45 @@ func (u *privateURL) transactionCount(req *jsonrpc.Request) (methods.Handler, er
 		} else if isPublic || slices.Contains(own, account) {
 			return nil, methods.ErrPass
 		}
-		for {
-			g, err := u.group(ctx)
-			if err != nil {
-				return nil, err
-			}
-			if nonce, err := u.nonceAt(ctx, g, account, block); err != nil || !u.hasMoved(ctx, g.parties, g.chainID) {
-				return hexutil.Uint64(nonce), err
-			}
-		}
+		nonce, err := u.nonceAt(ctx, account, block)
+		return hexutil.Uint64(nonce), err
 	}, nil
 }
 
-// nonceScope returns what the nonce of an address rests on: a private contract, or the parties that had the URL at the block.
-func (u *privateURL) nonceScope(ctx context.Context, g *group, account common.Address, block rpc.BlockNumberOrHash) (ledger.Scope, error) {
-	scope := g.nonces()
-	if u.api.isPrivate(account) {
-		return ledger.Scope{Addresses: []common.Address{account}, ReadsState: true}, nil
-	} else if tag, isNumber := block.Number(); isNumber && (tag == rpc.LatestBlockNumber || tag == rpc.PendingBlockNumber) {
-		return scope, nil
-	}
-	view, err := u.api.enter(ctx, &block, lists)
-	if err == nil {
-		scope.Parties, err = u.partiesAfter(ctx, view.Block)
-	}
-	return scope, err
-}
-
-// nonceAt returns the nonce of a private contract, or of a user's account in the URL's group.
-func (u *privateURL) nonceAt(ctx context.Context, g *group, account common.Address, block rpc.BlockNumberOrHash) (uint64, error) {
-	api := u.api
-	tag, isNumber := block.Number()
-	scope, err := u.nonceScope(ctx, g, account, block)
+// nonceAt returns the nonce of a user's account in the URL's group, or of a private contract.
+func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block rpc.BlockNumberOrHash) (nonce uint64, err error) {
+	g, err := u.group(ctx)
 	if err != nil {
 		return 0, err
+	}
+	if !u.api.isPrivate(account) {
+		if nonce, err = u.accountNonce(ctx, g, account, block); !u.api.isPrivate(account) { // a missing payload may have created it
+			return nonce, err
+		}
+	}
+	view, err := u.api.enter(ctx, &block, ledger.Scope{Addresses: []common.Address{account}, ReadsState: true})
+	if err != nil {
+		return 0, err
+	}
+	return view.Nonce(account, view.Block)
+}
+
+// accountNonce returns an account's nonce with the parties that had the URL at a block.
+func (u *privateURL) accountNonce(ctx context.Context, g *group, account common.Address, block rpc.BlockNumberOrHash) (uint64, error) {
+	api, scope := u.api, g.nonces()
+	tag, isNumber := block.Number()
+	if !isNumber || tag != rpc.LatestBlockNumber && tag != rpc.PendingBlockNumber {
+		view, err := api.enter(ctx, &block, lists)
+		if err == nil {
+			scope.Parties, err = u.partiesAfter(ctx, view.Block)
+		}
+		if err != nil {
+			return 0, err
+		}
 	}
 	view, err := api.enter(ctx, &block, scope)
 	if err != nil {
 		return 0, err
-	}
-	if now, err := u.nonceScope(ctx, g, account, block); err != nil {
-		return 0, err
-	} else if !slices.Equal(now.Parties, scope.Parties) { // payloads have arrived while the request waited
-		return u.nonceAt(ctx, g, account, block)
-	} else if scope.ReadsState {
-		return view.Nonce(account, view.Block)
 	}
 	s := api.signers.get(g.chainID.Uint64(), account, isNumber && tag < 0)
 	if tag == rpc.PendingBlockNumber && isNumber {

@@ -38,7 +38,7 @@ func (api *API) subscribeShown(req *jsonrpc.Request, show showFunc) methods.Hand
 		}
 		u, o := urlOf(ctx), orderingOf(ctx)
 		subscription.Start(ctx, "eth", source.ID, func(ctx context.Context, notify func(any)) error {
-			return streamShown(context.WithValue(context.WithValue(ctx, urlKey{}, u), orderingKey{}, o), source, show, notify)
+			return api.streamShown(context.WithValue(withURL(ctx, u), orderingKey{}, o), source, show, notify)
 		})
 		return source.ID, nil
 	}
@@ -56,7 +56,7 @@ func (api *API) showReceipts(ctx context.Context, list gjson.Result) (any, error
 }
 
 // streamShown sends geth's events in order. They wait in a queue, because geth drops events that are not read in time.
-func streamShown(ctx context.Context, source *geth.Subscription, show showFunc, notify func(any)) error {
+func (api *API) streamShown(ctx context.Context, source *geth.Subscription, show showFunc, notify func(any)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var mu sync.Mutex
@@ -86,7 +86,7 @@ func streamShown(ctx context.Context, source *geth.Subscription, show showFunc, 
 		waiting = nil
 		mu.Unlock()
 		for _, event := range events {
-			shown, err := awaitShown(ctx, show, event)
+			shown, err := api.awaitShown(ctx, show, event)
 			if err != nil {
 				return err
 			}
@@ -96,9 +96,9 @@ func streamShown(ctx context.Context, source *geth.Subscription, show showFunc, 
 }
 
 // awaitShown returns an event as the subscription's URL shows it, once that is possible.
-func awaitShown(ctx context.Context, show showFunc, event json.RawMessage) (any, error) {
+func (api *API) awaitShown(ctx context.Context, show showFunc, event json.RawMessage) (any, error) {
 	for {
-		shown, err := show(ctx, gjson.ParseBytes(event))
+		shown, err := untilCurrent(ctx, api, func() (any, error) { return show(ctx, gjson.ParseBytes(event)) })
 		if err == nil && shown == nil {
 			return event, nil
 		} else if err == nil {

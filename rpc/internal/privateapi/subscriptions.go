@@ -90,7 +90,7 @@ func (api *API) streamLogs(ctx context.Context, cursor *logCursor, heads *geth.S
 				if cursor.ordering != nil && len(block.Logs) > 0 {
 					return fmt.Errorf("the private transactions of block %d have run again, which changes the indexes of its logs", block.Number)
 				}
-				chain, err := viewedChain(context.WithValue(ctx, urlKey{}, cursor.url))
+				chain, err := viewedChain(withURL(ctx, cursor.url))
 				if err != nil {
 					return err
 				}

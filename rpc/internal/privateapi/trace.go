@@ -33,8 +33,9 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 	if req.DecodeParams(&hash, &config) != nil {
 		return nil, nil // geth says what is wrong with it
 	}
-	return func(ctx context.Context) (any, error) {
-		public, _, err := api.lookUp(ctx, "eth_getTransactionReceipt", hash)
+	var answer methods.Handler
+	answer = func(ctx context.Context) (any, error) {
+		public, isAlias, err := api.lookUp(ctx, "eth_getTransactionReceipt", hash)
 		if ledger.ReasonOf(err) != "" {
 			return nil, err
 		} else if public == nil || err != nil {
@@ -43,6 +44,8 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 		receipt, view, err := api.privateResult(ctx, public)
 		if err != nil {
 			return nil, err
+		} else if isAlias && api.isOvertaken(hash, public) {
+			return answer(ctx)
 		} else if receipt == nil {
 			return nil, methods.ErrPass
 		} else if view == nil || receipt.Reason != "" && receipt.GasUsed == 0 { // an empty trace would look like a success
@@ -52,7 +55,8 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 			return view.Trace(ctx, receipt.Block, map[common.Hash]*tracing.Hooks{receipt.Transaction: hooks})
 		})
 		return withFailure(trace, api.WithNames(receipt.Reason)), err
-	}, nil
+	}
+	return answer, nil
 }
 
 // withFailure adds a failure by the rules for private contracts to a trace that has a field for it. The EVM does not see those.
@@ -189,15 +193,12 @@ func (api *API) callTrace(ctx context.Context, req *jsonrpc.Request, args *txArg
 	}
 	var failure string
 	trace, err := api.trace(ctx, &config, new(tracers.Context), func(ctx context.Context, hooks *tracing.Hooks) error {
-		result, err := view.TraceCall(ctx, call.Transaction, view.Block, hooks)
+		result, err := view.TraceCall(ctx, call, view.Block, hooks)
 		if err == nil && result.Err != nil {
 			failure = result.Err.Error()
 		}
 		return err
 	})
-	if call.isOutdated(ctx, view.Block) {
-		return api.callTrace(ctx, req, args, block)
-	}
 	return withFailure(trace, api.WithNames(failure)), err
 }
 

@@ -25,13 +25,13 @@ const payloadHashLength = 64
 
 // awaitAliases returns an error if a hash may be an alias that the node does not know yet, or whose marker geth is fetching again.
 // The plain URL waits for a held group only if this node has sent the hash to it, as clients also ask there for public transactions
-// that have not arrived. After a wait, geth may know a hash that it has denied before.
-func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited bool, _ error) {
+// that have not arrived.
+func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
 	_, hasRun := api.Marker(hash)
 	// The transaction may have run with another party's marker, which the node forgets only in a repair or a restore.
 	marker, isSent := api.aliases.Get(hash)
 	if !hasRun && isSent && !marker.isEarlier && api.outbox.Has(marker.hash) || api.KnowsAllContracts() {
-		return false, nil
+		return nil
 	}
 	enter := func(patience time.Duration) (err error) {
 		if u := urlOf(ctx); u != nil && !hasRun {
@@ -45,13 +45,13 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) (hasWaited b
 		return err
 	}
 	if ledger.ReasonOf(enter(0)) == "" {
-		return false, nil
+		return nil
 	}
-	var pending *struct{}
-	if err := api.geth.Call(ctx, &pending, "eth_getTransactionByHash", hash); err != nil || pending != nil {
-		return true, err
+	var public *struct{}
+	if err := api.geth.Call(ctx, &public, "eth_getTransactionByHash", hash); err != nil || public != nil {
+		return err
 	}
-	return true, enter(api.Patience)
+	return enter(api.Patience)
 }
 
 // payloadWith returns the payload with a hash. It returns nil only if the gate confirms that it is not missing.
@@ -80,12 +80,11 @@ func (api *API) enterFor(ctx context.Context, tx json.RawMessage) (err error) {
 func (api *API) lookUp(ctx context.Context, method string, hash common.Hash) (result json.RawMessage, isAlias bool, err error) {
 	err = api.geth.Call(ctx, &result, method, hash)
 	if err == nil && string(result) == "null" {
-		hasWaited, waitErr := api.awaitAliases(ctx, hash)
-		if waitErr != nil {
-			return nil, false, waitErr
+		if err := api.awaitAliases(ctx, hash); err != nil {
+			return nil, false, err
 		}
 		var marker common.Hash
-		if marker, isAlias = api.chainHash(hash); isAlias || hasWaited {
+		if marker, isAlias = api.chainHash(hash); isAlias || !api.KnowsAllContracts() { // a repair may have brought its block back
 			err = api.geth.Call(ctx, &result, method, cmp.Or(marker, hash))
 		}
 	}
@@ -118,20 +117,13 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 	if gjson.GetBytes(response, "result").Raw != "null" || req.DecodeParams(&alias) != nil {
 		return response
 	}
-	hasWaited, err := api.awaitAliases(ctx, alias)
-	if err != nil {
+	public, isAlias, err := api.lookUp(ctx, req.Method, alias)
+	if public == nil {
 		return req.Response(nil, err)
-	}
-	failure, _ := api.failureOf(ctx, alias) // the transaction is described while its result is not known
-	hash, isAlias := api.chainHash(alias)
-	if !isAlias && hasWaited {
-		return api.askAgain(ctx, req)
-	} else if !isAlias || failure != "" {
+	} else if !isAlias { // geth has got it meanwhile
+		return req.Response(public, nil)
+	} else if failure, _ := api.failureOf(ctx, alias); failure != "" { // the transaction is described while its result is not known
 		return response
-	}
-	var public json.RawMessage
-	if err := api.geth.Call(ctx, &public, req.Method, hash); err != nil || string(public) == "null" {
-		return req.Response(nil, err)
 	}
 	payload, err := api.payloadOf(ctx, public)
 	if err != nil {
@@ -169,8 +161,9 @@ func (api *API) findRawByAlias(ctx context.Context, req *jsonrpc.Request, respon
 	public, isAlias, err := api.lookUp(ctx, "eth_getTransactionByHash", alias)
 	if err != nil {
 		return req.Response(nil, err)
-	} else if public != nil && !isAlias {
-		return api.askAgain(ctx, req)
+	} else if public != nil && !isAlias { // geth has got it meanwhile
+		err := api.geth.Forward(ctx, &public, req)
+		return req.Response(public, err)
 	}
 	payload, err := api.payloadOf(ctx, public)
 	if err != nil {

@@ -32,6 +32,10 @@ func urlOf(ctx context.Context) *privateURL {
 	return u
 }
 
+func withURL(ctx context.Context, u *privateURL) context.Context {
+	return context.WithValue(ctx, urlKey{}, u)
+}
+
 // viewedChain returns the chain of the URL that a request was sent to.
 func viewedChain(ctx context.Context) (statedb.GroupChain, error) {
 	u := urlOf(ctx)
@@ -49,7 +53,7 @@ func viewedChain(ctx context.Context) (statedb.GroupChain, error) {
 
 // registerView adds the methods that show the group's chain.
 func (u *privateURL) registerView(table *methods.Table) {
-	table.Context = func(ctx context.Context) context.Context { return context.WithValue(ctx, urlKey{}, u) }
+	table.Context = func(ctx context.Context) context.Context { return withURL(ctx, u) }
 	for name, method := range map[string]methods.Method{
 		"eth_getLogs":           {Route: u.getLogs},
 		"eth_blockNumber":       {Route: u.blockNumber},

@@ -42,13 +42,8 @@ func amendResult(
 ) func(context.Context, *jsonrpc.Request, []byte, time.Time) []byte {
 	return func(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
 		result := gjson.GetBytes(response, "result")
-		// A node that has had the block must not deny it.
-		if u := urlOf(ctx); result.Raw == "null" && u != nil && unlessPublic(u.api.gate.Enter(ctx, 0, lists, 0)) != nil {
-			if _, err := u.api.gate.Enter(ctx, 0, lists, u.api.Patience); err != nil {
-				return req.Response(nil, err)
-			}
-			response = u.api.askAgain(ctx, req)
-			result = gjson.GetBytes(response, "result")
+		if u := urlOf(ctx); result.Raw == "null" && u != nil { // a node that has had the block must not deny it
+			return req.Response(nil, unlessPublic(u.api.gate.Enter(ctx, 0, lists, u.api.Patience)))
 		}
 		if result.Type == gjson.Null {
 			return response
@@ -59,13 +54,6 @@ func amendResult(
 		}
 		return req.Response(changed, err)
 	}
-}
-
-// askAgain returns geth's present response to a request that has waited for the end of a repair.
-func (api *API) askAgain(ctx context.Context, req *jsonrpc.Request) []byte {
-	var result json.RawMessage
-	err := api.geth.Forward(ctx, &result, req)
-	return req.Response(result, err)
 }
 
 // showBlock returns a block or header as the request's URL shows it, or nil if geth's is right.

@@ -227,6 +227,22 @@ func (r *Reader) ChainOf(g *statedb.Group) (statedb.GroupChain, error) {
 	return r.chainIn(state, g.ChainID.Uint64(), tenures)
 }
 
+// TenuresOf returns the groups that have had a chain id, whatever waits. The list stays the same while the id does not move.
+func (r *Reader) TenuresOf(chainID uint64) ([]statedb.Tenure, error) {
+	if _, err := r.chain.RequireConfig(); err != nil {
+		return nil, err
+	}
+	state, done := r.LatestState()
+	defer done()
+	tenures, err := r.Registry.PastTenures(state, chainID)
+	for i, t := range tenures {
+		if t.IsOpen {
+			tenures[i].Until = 0
+		}
+	}
+	return tenures, err
+}
+
 // PastChain returns the chain of an id that no group of this node has any more. Its old logs keep their indexes.
 func (r *Reader) PastChain(chainID uint64) (statedb.GroupChain, error) {
 	if _, err := r.chain.RequireConfig(); err != nil {

@@ -41,6 +41,7 @@ type Ledger struct {
 	synced   bool          // see Status.Syncing
 	problem  error         // why no block runs
 	moved    chan struct{} // closed when any of these changes, or the recovery
+	caughtUp uint64        // grows with each change after which the node is not behind; see WatchCatchUp
 
 	checked    uint64                 // last block whose results have been compared with the journal
 	lastServed statedb.Head           // by the journal
@@ -102,6 +103,22 @@ func (l *Ledger) Reached() uint64 {
 	return l.needed(l.Head.Number)
 }
 
+// WatchCatchUp returns a function that reports whether the node has caught up since, even for a moment. That is never so unless it
+// now lacks blocks that it had before, as during a repair.
+func (l *Ledger) WatchCatchUp() (hasCaughtUp func() bool) {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	if l.hasRun(0) {
+		return func() bool { return false }
+	}
+	before := l.caughtUp
+	return func() bool {
+		l.lock.RLock()
+		defer l.lock.RUnlock()
+		return l.caughtUp != before || l.hasRun(0)
+	}
+}
+
 // Moved returns a channel that is closed at the ledger's next change.
 func (l *Ledger) Moved() <-chan struct{} {
 	l.lock.RLock()
@@ -111,6 +128,9 @@ func (l *Ledger) Moved() <-chan struct{} {
 
 // wakeWaiters closes that channel. The caller holds the lock.
 func (l *Ledger) wakeWaiters() {
+	if l.hasRun(0) {
+		l.caughtUp++
+	}
 	close(l.moved)
 	l.moved = make(chan struct{})
 }
