@@ -70,7 +70,7 @@ func TestAbsentPartyGetsANoticeAndItsOperatorDecides(t *testing.T) {
 	t.Parallel()
 	c, a, _, d := finalBoxes(t)
 	contract, change := c.contracts[1], c.removedWhileDenied()
-	c.wantContract(d, contract, changes.ContractActive, abd...)
+	c.wantContract(d, contract, changes.ContractHeld, abd...)
 	_, err := d.deliverNow(t.Context(), &wire.Transaction{To: &contract, Data: write(0, 1)}, "", abd)
 	c.wantError(err, "approve or decline the change")
 

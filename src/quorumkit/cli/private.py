@@ -78,9 +78,9 @@ def list_(name: str | None, limit: int | None, after: str | None, directory: Net
     """Show the private contracts of one node or of all nodes, with their parties, states and pending changes.
 
     A contract is `active`; `waiting` while too few parties can be reached; `paused` (in JSON `held`) while a node
-    lacks a payload; `blocked` while a party is not a member; `behind` while a node catches up; `stopped` if the
-    parties' states differ; or `left` on a node that was removed from it. The contracts that `verify` and `check` create
-    have a note.
+    lacks a payload or has an open notice of its removal; `blocked` while a party is not a member; `behind` while a node
+    catches up; `stopped` if the parties' states differ; or `left` on a node that was removed from it. The contracts
+    that `verify` and `check` create have a note.
 
     Contracts with the same parties are a group. Append its path to a party's JSON-RPC URL to get the private URL that
     follows the group when its parties change. A group is final once no party can change its results any more.
@@ -363,9 +363,9 @@ def decline(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bo
     if as_json:
         print_json({"declined": result.address, "contracts": result.contracts})
     elif dry_run:
-        print_line(f"{result.address}: would be declined")
+        print_line("; ".join([f"{result.address}: would be declined", *result.warnings]))
     else:
-        print_done(f"{result.address}: declined; the contracts keep their parties")
+        print_done(f"{result.address}: declined; {'; '.join(result.warnings) or 'the contracts keep their parties'}")
 
 
 @private.command()

@@ -195,6 +195,13 @@ def test_approval_names_the_approvals_that_are_still_missing(bank: FakeParties, 
     assert bank.changes[change]["missing"] == [bank.keys["node6"]]
 
 
+def test_declining_a_notice_names_the_consequence(bank: FakeParties, command: Command) -> None:
+    _, change = foreign_proposal(bank)
+    bank.changes[change]["notice"] = True
+    for flags in ("--dry-run", ""):
+        assert "keeps its own copy, which can then differ" in command(f"decline {change} {flags}").out
+
+
 def test_declined_change_cannot_be_approved(bank: FakeParties, command: Command) -> None:
     contract, change = foreign_proposal(bank)
     assert "would be declined" in command(f"decline {change} --dry-run").out

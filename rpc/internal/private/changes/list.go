@@ -17,7 +17,7 @@ import (
 const (
 	ContractActive  = "active"
 	ContractStopped = "stopped" // its state differs from another party's
-	ContractHeld    = "held"    // this node lacks a payload of its group
+	ContractHeld    = "held"    // this node lacks a payload of its group, or has to answer a notice about it
 	ContractBlocked = "blocked" // a party is no longer a member, and has to be removed or replaced
 	ContractLeft    = "left"    // this node was removed, and keeps the state that it had then
 )
@@ -72,8 +72,11 @@ func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, err
 	if err != nil {
 		return nil, err
 	}
-	open := map[common.Address][]common.Address{}
+	open, noticed := map[common.Address][]common.Address{}, map[common.Hash]bool{}
 	for _, change := range changes {
+		if change.IsNotice && change.State == ledger.ChangeOpen {
+			noticed[wire.PartiesHash(change.Parties)] = true
+		}
 		for _, contract := range change.Contracts {
 			if change.State == ledger.ChangeOpen {
 				open[contract] = append(open[contract], change.Address)
@@ -121,7 +124,7 @@ func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, err
 			info.State, info.ChainID = ContractLeft, nil
 		case stopped[address] || now.JudgeServed(contract.Parties) != nil:
 			info.State = ContractStopped
-		case now.IsHeld(address):
+		case now.IsHeld(address) || noticed[contract.Parties]:
 			info.State = ContractHeld
 		case len(info.Departed) > 0:
 			info.State = ContractBlocked

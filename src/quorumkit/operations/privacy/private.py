@@ -115,6 +115,9 @@ class PartyChange:
         return asdict(self)
 
 
+_IF_DECLINED = "a node that declines its removal keeps its own copy, which can then differ from the others'"
+
+
 def _id_of(address: str) -> str:
     return f"parties-{short(address)}"
 
@@ -452,8 +455,9 @@ async def vote(
     if is_reversed and not proposal.notice:
         raise _ended(address, proposal.state)
     missing = tuple(party for party in proposal.missing if approves and party.key not in clients.nodes.tm_keys.values())
+    warnings = proposal.warnings if approves else (_IF_DECLINED,) if proposal.notice else ()
     change = PartyChange(
-        proposal.contracts, proposal.before, proposal.after, missing, address, proposal.warnings, proposal.group
+        proposal.contracts, proposal.before, proposal.after, missing, address, warnings, proposal.group
     )
     if dry_run or not (is_reversed or proposal.state in _UNDER_WAY):
         return change
@@ -509,6 +513,7 @@ class PartyMotion(Motion):
         if proposal.notice:
             voters, absent = [], listed(proposal.missing)
             subject += f", which the others have done without {absent}; approve if they had denied it, and only then"
+            subject += f"; {_IF_DECLINED}"
         return cls(clients, proposal.address, [*voters, *proposal.missing], subject)
 
     async def tally(self) -> Tally:
