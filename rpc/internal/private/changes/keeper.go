@@ -31,8 +31,10 @@ var (
 )
 
 const (
-	lastRetry       = time.Minute
-	maxRunningTasks = 16
+	lastRetry = time.Minute
+	// Only maxNewTasks run at once, but a task counts as new for a short time only. Any member can cause tasks that wait for it.
+	maxNewTasks = 16
+	newFor      = 2 * time.Second
 	// failingAfter is the number of failed attempts after which the status reports a task.
 	failingAfter = 5
 )
@@ -84,7 +86,7 @@ type task struct {
 type attempt struct {
 	what      string
 	due       time.Time
-	isRunning bool
+	started   time.Time // zero unless it is running
 	failures  int
 	err       error
 }
@@ -111,18 +113,26 @@ func (k *Keeper) Keep(ctx context.Context) {
 	}
 }
 
-// due returns the tasks to start now, and forgets those that have ended.
+// due returns the tasks to start now, and forgets those that have ended. Those that have failed least come first.
 func (k *Keeper) due(tasks []task) (due []task) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	before := k.attempts
 	k.attempts = maps.Clone(before)
-	maps.DeleteFunc(k.attempts, func(_ common.Hash, a *attempt) bool { return !a.isRunning })
-	room := maxRunningTasks - len(k.attempts)
+	maps.DeleteFunc(k.attempts, func(_ common.Hash, a *attempt) bool { return a.started.IsZero() })
+	room := maxNewTasks
+	for _, a := range k.attempts {
+		if time.Since(a.started) < newFor {
+			room--
+		}
+	}
 	for _, t := range tasks {
-		a := cmp.Or(k.attempts[t.id], before[t.id], &attempt{what: t.what, due: time.Now().Add(time.Duration(t.turn) * TurnLength)})
-		if k.attempts[t.id] = a; !a.isRunning && len(due) < room && !time.Now().Before(a.due) {
-			a.isRunning, due = true, append(due, t)
+		k.attempts[t.id] = cmp.Or(k.attempts[t.id], before[t.id], &attempt{what: t.what, due: time.Now().Add(time.Duration(t.turn) * TurnLength)})
+	}
+	slices.SortStableFunc(tasks, func(a, b task) int { return k.attempts[a.id].failures - k.attempts[b.id].failures })
+	for _, t := range tasks {
+		if a := k.attempts[t.id]; a.started.IsZero() && len(due) < room && !time.Now().Before(a.due) {
+			a.started, due = time.Now(), append(due, t)
 		}
 	}
 	return due
@@ -132,7 +142,7 @@ func (k *Keeper) finish(ctx context.Context, t task, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	a := k.attempts[t.id]
-	a.isRunning, a.err, a.due = false, k.manager.ErrorWithNames(err), time.Now().Add(FirstRetry)
+	a.started, a.err, a.due = time.Time{}, k.manager.ErrorWithNames(err), time.Now().Add(FirstRetry)
 	if err != nil && ctx.Err() == nil {
 		if a.failures++; a.failures == failingAfter && t.what != "" {
 			fmt.Printf("WARN %s: %v\n", t.what, a.err)
