@@ -154,6 +154,21 @@ func TestNodeKeepsNoRecordOfAStrangerAndFewOfAParty(t *testing.T) {
 	})
 }
 
+func TestTextOfANoticeIsReadOnlyUpToTheSizeOfAProposal(t *testing.T) {
+	t.Parallel()
+	_, a, _, d := finalBoxes(t)
+	for size, isRead := range map[int]bool{2 << 20: true, 2<<20 + 2*statedb.AttachmentPartBytes: false} {
+		name, err := statedb.Attach(t.Context(), d.Manager, abd, make([]byte, size))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, missing, err := statedb.ReadAttachment(t.Context(), a.Manager, abd, name, statedb.PayloadsOfAProposal())
+		if (len(text) == size) != isRead || missing != nil || err != nil {
+			t.Error(size, len(text), missing, err)
+		}
+	}
+}
+
 func TestOutsiderCannotSuppressANotice(t *testing.T) {
 	t.Parallel()
 	c, a, b, d := finalBoxes(t)

@@ -85,15 +85,19 @@ func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
 	}, nil
 }
 
+// statusOf asks the executor last, as a marker can get into a block at any time, and is then included only if it counts.
 func (api *API) statusOf(ctx context.Context, alias common.Hash) (*outbox.Status, error) {
-	reason, err := api.failureOf(ctx, alias)
 	marker, _ := api.chainHash(alias)
-	if ledger.ReasonOf(err) != "" {
-		return nil, err
+	status, err := api.outbox.Status(ctx, cmp.Or(marker, alias))
+	reason, doubt := api.failureOf(ctx, alias)
+	if ledger.ReasonOf(doubt) != "" {
+		return nil, doubt
+	} else if present, _ := api.chainHash(alias); present != marker {
+		return api.statusOf(ctx, alias)
 	} else if reason != "" {
 		return &outbox.Status{Hash: marker, State: "dropped", Reason: reason}, nil
 	}
-	return api.outbox.Status(ctx, cmp.Or(marker, alias))
+	return status, err
 }
 
 // sendSync answers eth_sendRawTransactionSync for an alias. It fails like a transaction that was dropped if the marker does nothing.

@@ -59,6 +59,7 @@ type fakeExecutor struct {
 	stopped   []ledger.Stopped
 	movedTo   []string // the group's parties after a change
 	born      uint64   // the block that created the contract
+	used      uint64   // nonces of each account
 	delivered []wire.Transaction
 	from      string
 	signed    *types.Transaction
@@ -200,7 +201,7 @@ func (x *fakeExecutor) Names(of ...string) (names []string) {
 }
 
 func (x *fakeExecutor) GroupNonce([]string, common.Address, uint64) (uint64, error) {
-	return firstNonce, nil
+	return firstNonce + x.used, nil
 }
 
 // Groups returns the one group, which is that of the first two keys unless it has moved.

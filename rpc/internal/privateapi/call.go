@@ -95,7 +95,7 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	case *call.To == multicall3 && req.Method != "eth_estimateGas":
 		concerned = append(concerned, addressesIn(data)...)
 	case concerned == nil:
-		return api.routeContract(*call.To, runPrivately), nil
+		return api.routeContract(*call.To, block, runPrivately), nil
 	default:
 		concerned = append(concerned, *call.To)
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/rpc/internal/methods"
 )
@@ -42,7 +43,7 @@ func isReserved(address common.Address) bool { return len(common.TrimLeftZeroes(
 
 // routeContract has handler answer a request about a private contract, and leaves other addresses to geth. A client may have
 // seen the block that created a contract before this node has run it, so an address without public code waits for that block.
-func (api *API) routeContract(address common.Address, handler methods.Handler) methods.Handler {
+func (api *API) routeContract(address common.Address, block *rpc.BlockNumberOrHash, handler methods.Handler) methods.Handler {
 	if api.isPrivate(address) {
 		return handler
 	}
@@ -54,6 +55,11 @@ func (api *API) routeContract(address common.Address, handler methods.Handler) m
 			return nil, err
 		} else if isPublic {
 			return nil, methods.ErrPass
+		}
+		if block != nil { // geth must not get a request for a block that is later than the one that the gate has judged
+			if _, err := api.number(ctx, block); err != nil {
+				return nil, err
+			}
 		}
 		if _, err := api.enter(ctx, nil, addresses(address)); err != nil {
 			return nil, passPublic(err)

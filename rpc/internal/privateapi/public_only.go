@@ -1,11 +1,11 @@
 package privateapi
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -20,30 +20,34 @@ import (
 // registerPublicOnly guards geth's methods that see only the public state. They would take a private contract for an empty
 // address, and so report success for any call to it.
 func (api *API) registerPublicOnly(table *methods.Table) {
-	for name, route := range map[string]methods.Route{
+	for name, method := range map[string]methods.Method{
 		"eth_simulateV1":       api.publicOnly(simulatedTargets, "eth_call"),
 		"eth_createAccessList": api.publicOnly(targetsOfFirst, "eth_estimateGas"),
 		"eth_getProof":         api.publicOnly(addressAt("0"), "eth_getStorageAt or eth_storageRoot"),
 		"eth_getStorageValues": api.publicOnly(keysOfFirst, "eth_getStorageAt"),
 		"debug_storageRangeAt": api.publicOnly(addressAt("2"), "eth_getStorageAt"),
 	} {
-		table.Add(name, methods.Method{Route: route, Private: true})
+		table.Add(name, method)
 	}
 	table.Add("quorumkit_checkPublic", methods.Method{Route: api.checkPublic, Right: auth.Read, Module: "eth", Private: true})
 }
 
-// publicOnly returns a route that refuses a request about a private contract, and leaves all others to geth. addressesOf finds
-// the accounts in the parameters, and instead names the methods to use.
-func (api *API) publicOnly(addressesOf func(args gjson.Result) []common.Address, instead string) methods.Route {
-	return func(req *jsonrpc.Request) (methods.Handler, error) {
+// publicOnly returns a method that refuses a request about a private contract, and leaves all others to geth. addressesOf finds
+// the accounts in the parameters, and instead names the methods to use. The check follows geth's answer, which may be from a new block.
+func (api *API) publicOnly(addressesOf func(args gjson.Result) []common.Address, instead string) methods.Method {
+	route := func(req *jsonrpc.Request) (methods.Handler, error) {
 		if req.PrivateField != "" {
 			return nil, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "%s is not supported for private transactions: use %s", req.Method, instead)
 		}
-		addresses := addressesOf(gjson.ParseBytes(req.Params))
-		return func(ctx context.Context) (any, error) {
-			return nil, cmp.Or(api.refusePrivate(ctx, addresses, req.Method, instead), methods.ErrPass)
-		}, nil
+		return nil, nil
 	}
+	amend := func(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
+		if err := api.refusePrivate(ctx, addressesOf(gjson.ParseBytes(req.Params)), req.Method, instead); err != nil {
+			return req.Response(nil, err)
+		}
+		return response
+	}
+	return methods.Method{Route: route, Amend: amend, Private: true}
 }
 
 // checkPublic answers quorumkit_checkPublic, with which the server guards GraphQL. It fails if an address is a private contract.

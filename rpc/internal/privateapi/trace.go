@@ -1,6 +1,7 @@
 package privateapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,7 +40,7 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 		if ledger.ReasonOf(err) != "" {
 			return nil, err
 		} else if public == nil || err != nil {
-			return nil, methods.ErrPass
+			return nil, api.gethsError(ctx, req, cmp.Or(err, errors.New("transaction not found")))
 		}
 		receipt, view, err := api.privateResult(ctx, public)
 		if err != nil {
@@ -57,6 +58,12 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 		return withFailure(trace, api.WithNames(receipt.Reason)), err
 	}
 	return answer, nil
+}
+
+// gethsError returns geth's error for a request about something that it has lacked. If it has that by now, its trace could be that
+// of a marker, so the node's own error stands.
+func (api *API) gethsError(ctx context.Context, req *jsonrpc.Request, own error) error {
+	return cmp.Or(api.geth.Forward(ctx, new(json.RawMessage), req), own)
 }
 
 // withFailure adds a failure by the rules for private contracts to a trace that has a field for it. The EVM does not see those.
@@ -93,7 +100,7 @@ func (u *privateURL) traceBlock(req *jsonrpc.Request) (methods.Handler, error) {
 	return func(ctx context.Context) (any, error) {
 		number, err := u.api.number(ctx, &block)
 		if err != nil {
-			return nil, methods.ErrPass
+			return nil, u.api.gethsError(ctx, req, err)
 		}
 		_, calls, err := u.callsIn(ctx, number)
 		if err != nil {

@@ -107,6 +107,15 @@ func TestSignedTransactionsAreRelayedInTheOrderOfTheirNonces(t *testing.T) {
 	}
 }
 
+func TestNonceOutsideTheGroupsRangeIsRefused(t *testing.T) {
+	_, x, port := servingPrivate(t)
+	x.used = 1 << 24
+	_, text := rpctest.Post(t, port.URL+groupPath, rpctest.Request(1, "eth_sendRawTransaction", rawCreation(groupChainID, firstNonce+x.used)))
+	if !strings.Contains(text, "outside the group's range") || len(x.delivered) > 0 {
+		t.Error(text, x.delivered)
+	}
+}
+
 func TestGroupURLFollowsItsPartiesAndListedURLDoesNot(t *testing.T) {
 	_, x, port := servingPrivate(t)
 	x.movedTo = keys

@@ -142,9 +142,6 @@ func (p *graphQLProxy) route(ctx context.Context, req graphQLRequest) (graphQLRe
 		return empty, func(response *http.Response) error { return p.mutate(ctx, req, response) }
 	}
 	if err == nil {
-		err = p.checkPublic(ctx, doc.addresses)
-	}
-	if err == nil {
 		err = p.checkNewBlocks(ctx, doc)
 	}
 	if err != nil {
@@ -158,16 +155,22 @@ func (p *graphQLProxy) route(ctx context.Context, req graphQLRequest) (graphQLRe
 		}
 		maps.Copy(replaced, calls)
 	}
-	if len(replaced) > 0 {
-		req.Query = doc.String()
-		return req, func(response *http.Response) error { return p.fillFields(ctx, replaced, response) }
-	}
 	// geth does not know block strings, and would read their content as a part of the document. Other queries keep their text, so
 	// that the positions in geth's errors are right.
-	if strings.Contains(req.Query, `"""`) {
+	if len(replaced) > 0 || strings.Contains(req.Query, `"""`) {
 		req.Query = doc.String()
 	}
-	return req, nil
+	if len(replaced) == 0 && doc.addresses == nil {
+		return req, nil
+	}
+	return req, func(response *http.Response) error {
+		if err := p.checkPublic(ctx, doc.addresses); err != nil { // only now, as geth may have answered from a new block
+			return refuseQuery(response, err)
+		} else if len(replaced) == 0 {
+			return nil
+		}
+		return p.fillFields(ctx, replaced, response)
+	}
 }
 
 // refuseQuery puts an error into geth's response, unless geth has refused the client.
