@@ -25,7 +25,11 @@ func (api *API) ownResult(ctx context.Context, own groupView, public json.RawMes
 	hash, to := hashAndRecipient(public)
 	receipt, err := receiptIn(own.View, hash, own.Block)
 	if err == nil && (receipt == nil || !own.chain.Shows(receipt)) && isCall(public) {
-		_, doubt := api.gate.Enter(ctx, own.Block, ledger.Scope{Parties: own.group.Parties, Change: ledger.MovingContract(to, own.group.Parties)}, 0)
+		era, _ := own.chain.EraOf(own.Block)
+		if era.Group == statedb.NoGroup {
+			return nil, nil
+		}
+		_, doubt := api.gate.Enter(ctx, own.Block, ledger.Scope{Parties: own.group.Parties, Change: ledger.MovingContract(to, era.Parties)}, 0)
 		return api.unannounced(ctx, own.View, own.chain, public, doubt)
 	}
 	if receipt != nil && !own.chain.Shows(receipt) {

@@ -270,14 +270,19 @@ func (r *Reader) chainIn(state *statedb.State, chainID uint64, tenures []statedb
 		if i > 0 && t.Until < tenures[i-1].After { // this node was no party in between
 			chain.Eras = append(chain.Eras, statedb.Era{After: t.Until, Group: statedb.NoGroup})
 		}
+		era := statedb.Era{After: t.After, Group: t.Group}
+		if _, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, t.Group[:]), &era.Parties); err != nil {
+			return chain, err
+		}
 		// Results without tags name no group, so the blocks that may have some list those of all groups.
 		if untagged, err := untaggedMarkers(state.From, t.Group, t.After, t.Until, 1); len(untagged) > 0 || err != nil {
 			if standing := r.Registry.Standing(t.Group); standing.IsFinalAfter(t.Until) {
-				chain.Eras = append(chain.Eras, statedb.Era{After: standing.FinalAt, Group: t.Group})
+				era.After = standing.FinalAt
+				chain.Eras = append(chain.Eras, era)
 			}
 			return chain, err
 		}
-		chain.Eras = append(chain.Eras, statedb.Era{After: t.After, Group: t.Group})
+		chain.Eras = append(chain.Eras, era)
 	}
 	return chain, nil
 }

@@ -19,32 +19,34 @@ type GroupChain struct {
 
 // An Era is a time in which a final group has had the chain id.
 type Era struct {
-	After uint64 // block
-	Group common.Hash
+	After   uint64 // block
+	Group   common.Hash
+	Parties []string
 }
 
 // NoGroup has the eras in which none of this node's groups had a chain id. Its chain then lists no private results.
 var NoGroup = common.MaxHash
 
-func (c GroupChain) groupIn(block uint64) (group common.Hash, isFinal bool) {
+// EraOf returns the era of a block, if the group was final then.
+func (c GroupChain) EraOf(block uint64) (era Era, isFinal bool) {
 	for _, e := range c.Eras {
 		if block > e.After && (c.EndedAt == 0 || block <= c.EndedAt) {
-			return e.Group, true
+			return e, true
 		}
 	}
-	return group, false
+	return era, false
 }
 
 // IsOrdered reports whether a block has only public logs and the group's own, which are then numbered together.
 func (c GroupChain) IsOrdered(block uint64) bool {
-	_, isFinal := c.groupIn(block)
+	_, isFinal := c.EraOf(block)
 	return isFinal
 }
 
 // Shows reports whether the chain's blocks list the result of a transaction.
 func (c GroupChain) Shows(receipt *wire.Receipt) bool {
-	group, isFinal := c.groupIn(receipt.Block)
-	return !isFinal || receipt.Group == group
+	era, isFinal := c.EraOf(receipt.Block)
+	return !isFinal || receipt.Group == era.Group
 }
 
 // Numbered returns a receipt whose logs have their indexes on this chain.
