@@ -238,7 +238,7 @@ func TestApprovalGoesToTheNoticeThatTheOperatorHasSeen(t *testing.T) {
 	c.deliver("D", "A")
 	c.answer(a, seen, true)
 	c.wantContract(a, trifle, changes.ContractLeft, "D")
-	c.wantContract(a, c.contracts[1], changes.ContractActive, abd...)
+	c.wantContract(a, c.contracts[1], changes.ContractHeld, abd...) // its notice is still open
 }
 
 // claimRemoval has D claim that it has removed all other parties from a contract. All such claims have one proposal address.

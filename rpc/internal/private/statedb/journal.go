@@ -148,6 +148,17 @@ func (j *Journal) Reopen(batch *pebble.Batch, from uint64, isForgotten func(Serv
 	return first, err
 }
 
+// ReopenContracts forgets the digest of a group's contracts in one block, and keeps its receipts.
+func (j *Journal) ReopenContracts(group common.Hash, block uint64) error {
+	var entry ServedBlock
+	_, err := j.Load(Key(ServedBlockKey, wire.Number(block)), &entry)
+	if i := slices.IndexFunc(entry.Groups, func(each ServedGroup) bool { return each.Group == group }); i >= 0 && err == nil {
+		entry.Groups[i].IsOpen = true
+		err = Save(j.Db, Key(ServedBlockKey, wire.Number(block)), entry, pebble.Sync)
+	}
+	return j.Blame(err)
+}
+
 // FirstWaits returns the first block of a range in which each group waits, or has waited until after the range.
 func (j *Journal) FirstWaits(from, to uint64) (map[common.Hash]uint64, error) {
 	firsts := map[common.Hash]uint64{}
