@@ -46,10 +46,10 @@ func (r *Results) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) 
 		return nil, err // the hash belongs to the chain of another group
 	}
 	// A hash keeps its first receipt, even if a cheat has got another group the same chain id, and repeats the transaction there. But
-	// a payload without a tag can arrive at any time, so its entry has a leading zero, and gives way to a tagged one.
+	// a late payload can change what has run before a group was final, so such an entry has a leading zero, and gives way to a final one.
 	alias := Key(AliasKey, crypto.Keccak256(t.Signed))
 	first, err := s.Read(alias)
-	if t.Version >= wire.Version4 && len(first) != common.HashLength {
+	if s.registry.Standing(g.Parties).IsFinalAfter(s.Block) && len(first) != common.HashLength {
 		s.Changes[string(alias)] = t.Marker.Bytes()
 	} else if len(first) == 0 {
 		s.Changes[string(alias)] = append([]byte{0}, t.Marker[:]...)

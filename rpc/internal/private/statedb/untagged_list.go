@@ -52,6 +52,13 @@ func (r *Registry) IsProtected(state *State, a common.Address) (bool, error) {
 	if group, err := r.ProtectedGroupOf(state, a); group != (common.Hash{}) || err != nil {
 		return err == nil, err
 	}
+	// A proposal with tags can be older than its group's checkpoint, which has only contracts.
+	if found, err := state.Account(a); err != nil {
+		return false, err
+	} else if found != nil && found.IsProposal() {
+		p, err := state.Proposal(found)
+		return p != nil && p.IsTagged, err
+	}
 	return r.wasLeftFinal(state, a)
 }
 
