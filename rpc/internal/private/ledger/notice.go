@@ -29,11 +29,6 @@ func (x *Executor) undoForAnswer(d *wire.Decided) error {
 	} else if isAccepted {
 		block = wire.Position(d.Content().Number).Block()
 	}
-	if d.At.Block() > x.lastServed.Number { // the contracts that were written in that block now count for other parties
-		if err := x.Journal.ReopenContracts(wire.PartiesHash(d.Motion.Flagged(wire.FlagBefore)), block); err != nil {
-			return err
-		}
-	}
 	return errors.Join(x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(block)), nil, pebble.NoSync), x.undoFrom(block))
 }
 

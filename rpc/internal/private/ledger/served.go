@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -26,55 +25,8 @@ import (
 //
 // Only a replaced chain, and a void that this node has voted for, change the journal without the operator.
 
-func fingerprintOf(values ...any) statedb.Fingerprint {
-	text, _ := rlp.EncodeToBytes(values)
-	return statedb.Fingerprint(crypto.Keccak256(text))
-}
-
-// finalResults returns the results that the final groups have in a block.
-func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock) (map[common.Hash]statedb.ServedGroup, error) {
-	results, digests := map[common.Hash]statedb.ServedGroup{}, map[common.Hash][]any{}
-	for _, r := range found.Receipts {
-		// The reason is left out, as another release of geth may word it differently.
-		each := results[r.Group]
-		each.Receipts = append(each.Receipts, statedb.ServedReceipt{Index: r.Index, Result: fingerprintOf(r.Transaction, r.From, r.Contract, r.Status, r.GasUsed, r.Logs, r.Revert)})
-		results[r.Group] = each
-	}
-	state := statedb.NewState(l.Store.Db, block)
-	for _, changed := range found.Changed {
-		if changed[0] != statedb.DigestKey {
-			continue
-		}
-		address, _ := statedb.ContractOf(changed)
-		digest, digestErr := state.Read(changed)
-		earlier, earlierErr := statedb.ReadAt(l.Store.Db, changed, block-1)
-		contract, err := state.Account(address)
-		if err = errors.Join(err, digestErr, earlierErr); err != nil {
-			return nil, err
-		} else if contract != nil && !bytes.Equal(digest, earlier) { // a block that has run in parts may have changed it back
-			digests[contract.Parties] = append(digests[contract.Parties], digest)
-		}
-	}
-	for group, all := range digests {
-		results[group] = statedb.ServedGroup{Receipts: results[group].Receipts, Contracts: fingerprintOf(all...)}
-	}
-	for _, step := range found.Waiting {
-		for _, group := range step.Concerned() {
-			results[group] = statedb.ServedGroup{Receipts: results[group].Receipts, IsOpen: true}
-		}
-	}
-	maps.DeleteFunc(results, func(group common.Hash, _ statedb.ServedGroup) bool {
-		return !l.Registry.Standing(group).IsFinalAfter(block - 1)
-	})
-	return results, nil
-}
-
 // checkBlock compares a block's results with the journal, and adds the new ones. The acknowledged groups get their present results.
 func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowledged ...common.Hash) error {
-	results, err := x.finalResults(block, found)
-	if err != nil {
-		return err
-	}
 	var entry statedb.ServedBlock
 	wasServed := block <= x.lastServed.Number
 	if wasServed {
@@ -82,11 +34,16 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 			return x.Journal.Blame(err)
 		}
 	}
+	isItemized := entry.IsItemized || len(entry.Groups) == 0
+	results, err := x.finalResults(block, found, isItemized)
+	if err != nil {
+		return err
+	}
 	served := map[common.Hash]statedb.ServedGroup{}
 	for _, each := range entry.Groups {
 		served[each.Group], results[each.Group] = each, results[each.Group]
 	}
-	entry = statedb.ServedBlock{Hash: cmp.Or(found.Hash, entry.Hash)}
+	entry = statedb.ServedBlock{Hash: cmp.Or(found.Hash, entry.Hash), IsItemized: isItemized}
 	for _, group := range slices.SortedFunc(maps.Keys(results), common.Hash.Cmp) {
 		before, now := served[group], results[group]
 		now.Group, now.WrittenAt = group, max(block, x.Head.Number)
@@ -97,7 +54,7 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 				return err
 			}
 			now, now.Group = before, group
-		case !before.IsOpen || now.IsOpen && len(now.With(before).Receipts) == len(before.Receipts): // nothing is new
+		case !before.IsOpen || now.IsOpen && len(now.With(before).Results) == len(before.Results): // nothing is new
 			now, now.Group = before, group
 		default:
 			now = now.With(before)

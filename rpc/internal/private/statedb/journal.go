@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -18,7 +19,7 @@ import (
 // JournalSuffix turns the directory of the private state into that of its journal.
 const JournalSuffix = ".served"
 
-const journalFormat = 1
+const journalFormat = 2
 
 // The Journal has what a node has committed itself to, and what running the chain again cannot tell it: the results that it has
 // served, its votes, and the end of payloads without tags. It is a store of its own, so that it lasts through a repair of the
@@ -83,7 +84,7 @@ func (j *Journal) Bind(genesis common.Hash) (last Head, err error) {
 		j.HadUntagged.Store(false)
 		err = j.Db.DeleteRange([]byte{0}, []byte{0xff}, pebble.Sync)
 	}
-	if err == nil && found.Genesis != genesis {
+	if err == nil && found != (storeHeader{journalFormat, genesis}) {
 		err = Save(j.Db, Key(FormatKey), storeHeader{journalFormat, genesis}, pebble.Sync)
 	}
 	if err == nil {
@@ -99,35 +100,50 @@ type Fingerprint [16]byte
 type ServedBlock struct {
 	Hash   common.Hash
 	Groups []ServedGroup
+	// IsItemized is not set in the entries of format 1, which have Contracts in the place of results for each contract.
+	IsItemized bool `rlp:"optional"`
 }
 
 // ServedGroup has the results of one group in one block. The zero value stands for none.
 type ServedGroup struct {
 	Group     common.Hash
-	Receipts  []ServedReceipt
+	Results   []ServedResult
 	Contracts Fingerprint // of the digests of those that have changed
-	IsOpen    bool        // some of its steps wait, so it may get more receipts, and the contracts are not served
+	IsOpen    bool        // some of its steps wait, so it may get more results
 	WrittenAt uint64      // the node's head then
 }
 
-type ServedReceipt struct {
-	Index  uint // of the transaction in its block
-	Result Fingerprint
+// A ServedResult is a receipt, or something that has happened to a contract.
+type ServedResult struct {
+	Index    uint // of a receipt's transaction in its block, and otherwise ServedWrites or ServedArrival
+	Result   Fingerprint
+	Contract common.Address `rlp:"optional"`
+}
+
+// No block has that many transactions.
+const (
+	ServedWrites = math.MaxUint32 - iota
+	ServedArrival
+)
+
+func (r ServedResult) compare(other ServedResult) int {
+	return cmp.Or(cmp.Compare(r.Index, other.Index), r.Contract.Cmp(other.Contract))
 }
 
 // AgreesWith reports whether two runs of a block can have the same results in the end.
 func (s ServedGroup) AgreesWith(other ServedGroup) bool {
-	both := len(s.With(other).Receipts)
-	return (s.IsOpen || len(s.Receipts) == both) && (other.IsOpen || len(other.Receipts) == both) &&
-		len(slices.CompactFunc(s.With(other).Receipts, func(a, b ServedReceipt) bool { return a.Index == b.Index })) == both &&
+	all := s.With(other).Results
+	both := len(all)
+	return (s.IsOpen || len(s.Results) == both) && (other.IsOpen || len(other.Results) == both) &&
+		len(slices.CompactFunc(all, func(a, b ServedResult) bool { return a.compare(b) == 0 })) == both &&
 		(s.IsOpen || other.IsOpen || s.Contracts == other.Contracts)
 }
 
-// With returns the results with the receipts of another run too.
+// With returns the results with those of another run too.
 func (s ServedGroup) With(other ServedGroup) ServedGroup {
-	s.Receipts = slices.Concat(s.Receipts, other.Receipts)
-	slices.SortStableFunc(s.Receipts, func(a, b ServedReceipt) int { return cmp.Compare(a.Index, b.Index) })
-	s.Receipts = slices.Compact(s.Receipts)
+	s.Results = slices.Concat(s.Results, other.Results)
+	slices.SortStableFunc(s.Results, ServedResult.compare)
+	s.Results = slices.Compact(s.Results)
 	return s
 }
 
@@ -146,17 +162,6 @@ func (j *Journal) Reopen(batch *pebble.Batch, from uint64, isForgotten func(Serv
 		return true, err
 	})
 	return first, err
-}
-
-// ReopenContracts forgets the digest of a group's contracts in one block, and keeps its receipts.
-func (j *Journal) ReopenContracts(group common.Hash, block uint64) error {
-	var entry ServedBlock
-	_, err := j.Load(Key(ServedBlockKey, wire.Number(block)), &entry)
-	if i := slices.IndexFunc(entry.Groups, func(each ServedGroup) bool { return each.Group == group }); i >= 0 && err == nil {
-		entry.Groups[i].IsOpen = true
-		err = Save(j.Db, Key(ServedBlockKey, wire.Number(block)), entry, pebble.Sync)
-	}
-	return j.Blame(err)
 }
 
 // FirstWaits returns the first block of a range in which each group waits, or has waited until after the range.
@@ -179,9 +184,9 @@ func (j *Journal) FirstWaits(from, to uint64) (map[common.Hash]uint64, error) {
 func (j *Journal) HasServed(group common.Hash, at wire.Position) (bool, error) {
 	var entry ServedBlock
 	_, err := j.Load(Key(ServedBlockKey, wire.Number(at.Block())), &entry)
-	isStep := func(r ServedReceipt) bool { return wire.PositionOf(at.Block(), int(r.Index)) == at }
+	isStep := func(r ServedResult) bool { return r.Index < ServedArrival && wire.PositionOf(at.Block(), int(r.Index)) == at }
 	return slices.ContainsFunc(entry.Groups, func(each ServedGroup) bool {
-		return each.Group == group && (!each.IsOpen || slices.ContainsFunc(each.Receipts, isStep))
+		return each.Group == group && (!each.IsOpen || slices.ContainsFunc(each.Results, isStep))
 	}), j.Blame(err)
 }
 

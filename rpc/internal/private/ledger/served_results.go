@@ -1,0 +1,129 @@
+package ledger
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+)
+
+// This file says what the guard keeps of a block: each receipt, the state with which a contract comes to a group, and the writes to
+// the others. Each counts by itself, as a change of parties can run long after the transactions of its block have been served.
+
+func fingerprintOf(values ...any) statedb.Fingerprint {
+	text, _ := rlp.EncodeToBytes(values)
+	return statedb.Fingerprint(crypto.Keccak256(text))
+}
+
+// finalResults returns the results that the final groups have in a block. See statedb.ServedBlock for isItemized.
+func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock, isItemized bool) (map[common.Hash]statedb.ServedGroup, error) {
+	results := map[common.Hash]statedb.ServedGroup{}
+	add := func(group common.Hash, result statedb.ServedResult) {
+		results[group] = statedb.ServedGroup{Results: append(results[group].Results, result)}
+	}
+	for _, r := range found.Receipts {
+		// The reason is left out, as another release of geth may word it differently.
+		add(r.Group, statedb.ServedResult{Index: r.Index, Result: fingerprintOf(r.Transaction, r.From, r.Contract, r.Status, r.GasUsed, r.Logs, r.Revert)})
+	}
+	var err error
+	if isItemized {
+		err = l.eachContractResult(block, found, func(group common.Hash, result statedb.ServedResult) {
+			isPaused := func(step statedb.Waiting) bool { // the gate does not serve the contract then
+				return slices.Contains(step.Groups, group) || step.Names(result.Contract) && slices.Contains(step.Concerned(), group)
+			}
+			if !slices.ContainsFunc(found.Waiting, isPaused) {
+				add(group, result)
+			}
+		})
+	} else {
+		err = l.addJointDigests(block, found, results)
+	}
+	for _, step := range found.Waiting {
+		for _, group := range step.Concerned() {
+			results[group] = statedb.ServedGroup{Results: results[group].Results, IsOpen: true}
+		}
+	}
+	maps.DeleteFunc(results, func(group common.Hash, _ statedb.ServedGroup) bool {
+		return !l.Registry.Standing(group).IsFinalAfter(block - 1)
+	})
+	return results, err
+}
+
+// eachContractResult visits what a block has done to contracts, in the same order in each run.
+func (l *Ledger) eachContractResult(block uint64, found *statedb.StoredBlock, visit func(group common.Hash, result statedb.ServedResult)) error {
+	var contracts []common.Address
+	written := map[common.Address][]any{}
+	for _, changed := range found.Changed {
+		if changed[0] == statedb.DigestKey {
+			contracts = append(contracts, common.Address(changed[1:]))
+		} else if changed[0] == statedb.SlotKey {
+			value, isNew, err := l.changedValue(changed, block)
+			if err != nil {
+				return err
+			} else if address, slot := statedb.ContractOf(changed); isNew {
+				written[address] = append(written[address], slot, value)
+			}
+		}
+	}
+	start, end := statedb.NewState(l.Store.Db, block-1), statedb.NewState(l.Store.Db, block)
+	for _, address := range contracts {
+		before, beforeErr := start.Account(address)
+		now, err := end.Account(address)
+		if err = errors.Join(err, beforeErr); err != nil {
+			return err
+		} else if now == nil {
+			continue
+		}
+		before, writers := cmp.Or(before, new(statedb.Account)), now.Parties
+		if before.Parties != now.Parties {
+			digest, digestErr := end.Read(statedb.Key(statedb.DigestKey, address[:]))
+			hasLeft, err := end.Has(statedb.Key(statedb.LeftKey, address[:]))
+			if err = errors.Join(err, digestErr); err != nil {
+				return err
+			} else if !hasLeft { // what the address had before may belong to other parties, and so must not count
+				visit(now.Parties, statedb.ServedResult{Contract: address, Index: statedb.ServedArrival, Result: fingerprintOf(digest)})
+				continue
+			}
+			writers = before.Parties // this node is no party of the remaining group
+		}
+		if len(written[address]) > 0 || before.Nonce != now.Nonce || before.Code != now.Code {
+			visit(writers, statedb.ServedResult{Contract: address, Index: statedb.ServedWrites, Result: fingerprintOf(now.Nonce, now.Code, written[address])})
+		}
+	}
+	return nil
+}
+
+// changedValue returns a key's value after a block, and whether that is new. A block that has run in parts may have changed it back.
+func (l *Ledger) changedValue(key []byte, block uint64) (value []byte, isNew bool, _ error) {
+	value, err := statedb.ReadAt(l.Store.Db, key, block)
+	earlier, earlierErr := statedb.ReadAt(l.Store.Db, key, block-1)
+	return value, !bytes.Equal(value, earlier), errors.Join(err, earlierErr)
+}
+
+// addJointDigests gives each group the one fingerprint that format 1 has for all its contracts.
+func (l *Ledger) addJointDigests(block uint64, found *statedb.StoredBlock, results map[common.Hash]statedb.ServedGroup) error {
+	digests := map[common.Hash][]any{}
+	for _, changed := range found.Changed {
+		if changed[0] != statedb.DigestKey {
+			continue
+		}
+		digest, isNew, digestErr := l.changedValue(changed, block)
+		contract, err := statedb.NewState(l.Store.Db, block).Account(common.Address(changed[1:]))
+		if err = errors.Join(err, digestErr); err != nil {
+			return err
+		} else if contract != nil && isNew {
+			digests[contract.Parties] = append(digests[contract.Parties], digest)
+		}
+	}
+	for group, all := range digests {
+		results[group] = statedb.ServedGroup{Results: results[group].Results, Contracts: fingerprintOf(all...)}
+	}
+	return nil
+}
