@@ -124,6 +124,9 @@ func (c cheat) forgeWrite() {
 func (c cheat) copySigned() {
 	signed, _ := c.nextSigned()
 	parties := oneOf(c.consortium, append(slices.Clone(c.claimants), ab))
+	if len(parties) == 0 { // the claim was malformed
+		return
+	}
 	c.forge(oneOf(c.consortium, parties), wire.Transaction{Signed: signed, Parties: parties})
 }
 

@@ -147,7 +147,7 @@ func (g *Overlay) displaces(op vm.OpCode, creator, a common.Address) bool {
 	v := g.View
 	own := v.registry.Standing(v.group)
 	mayBeOldChild := op == vm.CREATE2 && must(v.private.MayBeOldChild(a, creator, own.Cutoff)) // CREATE never repeats an address
-	return own.NeedsTagsIn(v.private.Block+1) && !mayBeOldChild && (must(v.private.IsInvented(a, v.Tx)) || !must(v.registry.WasFinal(v.private, a)))
+	return own.NeedsTagsIn(v.private.Block+1) && !mayBeOldChild && (must(v.private.IsInvented(a, v.Tx)) || !must(v.registry.IsKeptFrom(v.private, a, v.group)))
 }
 
 // inheritedWitnesses returns the witnesses of the existing contract that a new contract descends from.

@@ -101,6 +101,16 @@ func (r *blockRun) runCheckpoint(d *wire.Decided) error {
 	if err := r.State.Erase(slices.DeleteFunc(present, received.Names)...); err != nil {
 		return err
 	}
+	// With a forged offer, a member can get an address into the checkpoints of two groups. The one that became final first keeps it.
+	for _, address := range received.Takeover.Contracts {
+		if found, err := r.State.Account(address); err != nil {
+			return err
+		} else if found == nil {
+			continue
+		} else if holder := r.Registry.Standing(found.Parties); holder.IsFinalAfter(d.At.Block()-1) && holder.Cutoff <= r.block.Number() {
+			received.Drop(address)
+		}
+	}
 	if err := received.ReplaceContracts(r.State, received.Contracts); err != nil {
 		return err
 	}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -60,6 +62,15 @@ type ReceivedSnapshot struct {
 	Snapshot
 	*Takeover
 	Contracts *State
+}
+
+// Drop takes a contract out.
+func (r *ReceivedSnapshot) Drop(contract common.Address) {
+	r.Takeover.Contracts = slices.DeleteFunc(slices.Clone(r.Takeover.Contracts), func(a common.Address) bool { return a == contract })
+	maps.DeleteFunc(r.Contracts.Changes, func(key string, _ []byte) bool {
+		owner, _ := ContractOf([]byte(key))
+		return owner == contract
+	})
 }
 
 var errWrongSnapshot = errors.New("the state that was sent does not have the digest of the decision")

@@ -76,11 +76,16 @@ func (r *Registry) wasLeftFinal(state *State, a common.Address) (bool, error) {
 	return group != common.Hash{}, err
 }
 
-// WasFinal reports whether an address has a contract whose group was final in a state. A tagged transaction must go by that: a
-// checkpoint protects from an earlier block on, and its parties could keep it back until that transaction has been served.
-func (r *Registry) WasFinal(state *State, a common.Address) (bool, error) {
+// IsKeptFrom reports whether an address has a contract that a group's tagged transaction cannot displace in the block after a state. A
+// checkpoint protects from an earlier block on, and its parties could keep it back until that transaction has been served. So until its
+// record, it protects only from the groups that did not become final first.
+func (r *Registry) IsKeptFrom(state *State, a common.Address, group common.Hash) (bool, error) {
 	found, err := state.Account(a)
-	return found != nil && r.Standing(found.Parties).IsFinalAfter(state.Block), err
+	if found == nil {
+		return false, err
+	}
+	holder, other, block := r.Standing(found.Parties), r.Standing(group), state.Block+1
+	return holder.NeedsTagsIn(block) && (holder.IsFinalAfter(state.Block) || !other.NeedsTagsIn(block) || holder.FinalAt <= other.FinalAt), nil
 }
 
 // ProtectedGroupOf returns the group of a contract that IsProtected and that this node has not left, and otherwise zero.

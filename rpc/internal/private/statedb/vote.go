@@ -95,11 +95,10 @@ func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (
 	if refusal, err := r.checkVersion(t, p); refusal != nil || err != nil {
 		return refusal, err
 	}
-	protects := r.State.registry.IsProtected
+	isProtected, protectedErr := r.State.registry.IsProtected(r.State, address)
 	if p.IsTagged {
-		protects = r.State.registry.WasFinal
+		isProtected, protectedErr = r.State.registry.IsKeptFrom(r.State, address, wire.PartiesHash(t.Parties))
 	}
-	isProtected, protectedErr := protects(r.State, address)
 	isInvented, inventedErr := r.State.IsInvented(address, &t.Transaction)
 	if err := errors.Join(protectedErr, inventedErr); isProtected && !(isInvented && p.IsTagged) || err != nil {
 		return ErrAddressTaken, err
