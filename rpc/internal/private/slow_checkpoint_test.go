@@ -43,6 +43,9 @@ func (c *consortium) whileCheckpointIsInPool(meanwhile func()) {
 		for _, party := range ab {
 			c.stops[party]()
 		}
+		if c.nodes["A"].Ledger.Registry.Standing(wire.PartiesHash(ab)).IsFinal() {
+			c.Fatal("the scene is wrong, as the group is final already")
+		}
 		c.deliver("A", "B")
 		for _, party := range ab {
 			c.edit(party, func(m *fakeManager) { m.withheld = nil })
@@ -112,8 +115,6 @@ func TestProposalErasesNoContractOfACheckpoint(t *testing.T) {
 	creation, _ := c.signWith(g.ChainID, g.FirstNonce, nil, box)
 	c.relay(c.nodes["A"], creation, ab)
 	c.commit(c.all()...)
-	c.deliver("A", "B")
-	c.untilFree(c.nodes["B"])
 	claim := &wire.Proposal{Contracts: []common.Address{{9}}, Before: []string{"D"}, Add: []string{"A"}, Group: wire.PartiesHash(ab)}
 	d, deliver := c.offerByOutsider(claim, wire.Version3)
 	c.whileCheckpointIsInPool(func() {
