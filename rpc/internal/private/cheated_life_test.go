@@ -570,8 +570,9 @@ func (l *life) checkWayOut() {
 		}
 	}
 	l.commit(l.honest()...)
-	for _, x := range l.honest() {
-		l.until("one vote has freed all groups", func() bool { return len(x.Status().Held) == 0 && len(x.ChangeTasks()) == 0 })
+	for _, party := range honestParties {
+		x := l.nodes[party]
+		l.until("one vote has freed all groups", func() bool { return len(x.Status().Held) == 0 && len(x.ChangeTasks()) <= l.blockedChanges(party) })
 	}
 	for _, contract := range l.contracts {
 		l.commit(l.honest()...)

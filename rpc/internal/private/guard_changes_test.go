@@ -60,18 +60,10 @@ func TestAnswerToANoticeEndsNoStop(t *testing.T) {
 			}
 
 			c.answer(a, first, true)
-			differences := func() (count int) {
-				for _, incident := range a.Status().Incidents {
-					if incident.Kind == ledger.IncidentDiffers {
-						count++
-					}
-				}
-				return count
-			}
-			c.until("the guard has stopped the group", func() bool { c.commit(a); return differences() == 1 })
+			c.until("the guard has stopped the group", func() bool { c.commit(a); return guardStops(a) == 1 })
 			c.answer(a, second, true)
 			c.commit(a)
-			if differences() == 0 {
+			if guardStops(a) == 0 {
 				t.Error("the guard's stop has ended without an acknowledgement")
 			}
 			if now := c.slotAtPort(a, contract, block); now != "" && now != served {
@@ -150,6 +142,115 @@ func TestGuardCoversTheBlockInWhichTheNodeLeaves(t *testing.T) {
 					}
 				})
 			})
+		})
+	}
+}
+
+func guardStops(x *Node) (count int) {
+	for _, incident := range x.Status().Incidents {
+		if incident.Kind == ledger.IncidentDiffers {
+			count++
+		}
+	}
+	return count
+}
+
+// A transaction of A and D writes to one of two contracts, as CHAINID says. Its block also has a change that waits, and that gives
+// A and D a third contract. A corrects its answer to a notice that moves the chain id, so the write goes to the other contract.
+func TestGuardSeesAWriteMoveInTheBlockOfAWaitingChange(t *testing.T) {
+	t.Parallel()
+	for _, isSameBlock := range []bool{false, true} {
+		t.Run(fmt.Sprint("same block ", isSameBlock), func(t *testing.T) {
+			t.Parallel()
+			c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+			c.awaitTagsOnly(c.all()...)
+			a, d := c.nodes["A"], c.nodes["D"]
+			_, noticed := c.private(a, 0, nil, box, "D")
+			silent := deploy(program.New().Push(32).Op(vm.CALLDATALOAD, vm.PUSH0, vm.SSTORE)) // without events
+			_, one := c.private(a, 0, nil, silent, "D")
+			_, two := c.private(a, 0, nil, silent, "D")
+			_, wide := c.private(a, 0, nil, box, "B", "D")
+			c.commit(c.all()...)
+			notice := c.claim(&wire.Proposal{Contracts: []common.Address{noticed}, Before: ad, Group: wire.PartiesHash(ad)}, common.Address{7})
+			c.commit(c.all()...)
+			c.answer(a, notice, false)
+
+			// target = two + (one - two) * (CHAINID == the present id)
+			code := program.New().Push(80).Push(32).Op(vm.MSTORE).Push(0).Push(0).Push(64).Push(0).Push(0).
+				Push(c.groupAt(a, ad).ChainID).Op(vm.CHAINID, vm.EQ).Push(two).Push(one).Op(vm.SUB, vm.MUL).Push(two).Op(vm.ADD, vm.GAS, vm.CALL).Bytes()
+			var block uint64
+			c.delaying(func() {
+				request := removing("B", wide)
+				request.KeepChainID = new(bool)
+				record := c.keptRecord("A", request)
+				c.holdByMarker(abd)
+				c.commit(c.all()...)
+				tx := c.sendUnchecked(d, wire.Transaction{Data: code, Parties: ad, GroupChain: true})
+				c.stops["D"]() // as a cheat, it sends no digest that would show the difference
+				if !isSameBlock {
+					c.commit(a)
+				}
+				c.public(2, &wire.MarkerAddress, record)
+				last := c.commit(a)
+				c.wantReceipt(tx, "", a)
+				now, done := a.Inspect()
+				waiting := len(now.Changing)
+				done()
+				if block = c.receipt(a, tx).Block; waiting != 1 || (block == last) != isSameBlock {
+					t.Fatal("the scene is wrong:", waiting, block, last)
+				}
+			})
+			served := [2]string{c.slotAtPort(a, one, block), c.slotAtPort(a, two, block)}
+			if common.HexToHash(served[0]) != (common.Hash{31: 80}) || served[1] == "" {
+				t.Fatal("the scene is wrong:", served)
+			}
+			c.answer(a, notice, true)
+			c.commit(a)
+			c.commit(a)
+			if now := [2]string{c.slotAtPort(a, one, block), c.slotAtPort(a, two, block)}; now != served && now != [2]string{} || guardStops(a) == 0 {
+				t.Errorf("the slots of block %d were %q, and are now %q; the guard has stopped %d groups", block, served, now, guardStops(a))
+			}
+		})
+	}
+}
+
+// D keeps back the text of a notice that moves the chain id. A signed transaction then uses its nonce, and fails before the EVM runs.
+// A approves the notice, after which that transaction has never run. As a control, another account than its signer sends the marker.
+func TestGuardSeesASignedReceiptVanish(t *testing.T) {
+	t.Parallel()
+	for _, account := range []int{1, 3} {
+		t.Run(fmt.Sprint("signer sends the marker ", account == 3), func(t *testing.T) {
+			t.Parallel()
+			c, a, d := pairWithCheat(t)
+			_, noticed := c.private(a, 0, nil, box, "D")
+			c.commit(c.all()...)
+			var notice common.Address
+			c.withholding("D", []string{"A"}, func() {
+				notice = c.claim(&wire.Proposal{Contracts: []common.Address{noticed}, Before: ad, Group: wire.PartiesHash(ad)}, common.Address{7})
+			})
+			c.commit(a)
+			g, from := c.groupAt(a, ad), c.account(account)
+			raw, hash := c.signWith(g.ChainID, g.FirstNonce, &common.Address{9}, nil)
+			text, _ := (&wire.Transaction{Version: wire.Version4, From: from, Signed: raw, Parties: ad}).Encode()
+			name, err := d.Manager.Send(t.Context(), text, "D", []string{"A"}, true)
+			if err != nil {
+				t.Fatal("the scene is wrong:", err)
+			}
+			secret := d.Ledger.Registry.Standing(wire.PartiesHash(ad)).Key
+			marker := c.public(account, &wire.MarkerAddress, secret.Tagged(name, wire.MarkerInput(name, from, c.nonces[from])))
+			c.commit(a)
+			block := c.receipt(a, marker.Hash()).Block
+			served := c.receiptText("A", "/", hash)
+			if served != fmt.Sprintf("0x0 %#x", block) {
+				t.Fatal("the scene is wrong:", served)
+			}
+			c.deliver("D", "A")
+			c.commit(a)
+			c.answer(a, notice, true)
+			c.commit(a)
+			if now := c.receiptText("A", "/", hash); now != served && guardStops(a) == 0 {
+				t.Errorf("the receipt was %q, and is now %q; incidents: %v", served, now, a.Status().Incidents)
+			}
 		})
 	}
 }

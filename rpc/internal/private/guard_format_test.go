@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 
@@ -13,8 +12,8 @@ import (
 )
 
 // writeFormat1 gives a stopped node the journal that format 1 had for a block with one write to a contract.
-func (c *consortium) writeFormat1(party string, block uint64, contract common.Address) {
-	x := c.node(party, c.stores[party])
+func (c *consortium) writeFormat1(party string, r *wire.Receipt) {
+	x, block, contract := c.node(party, c.stores[party]), r.Block, r.To
 	defer x.Close()
 	key := statedb.Key(statedb.ServedBlockKey, wire.Number(block))
 	var entry statedb.ServedBlock
@@ -23,8 +22,9 @@ func (c *consortium) writeFormat1(party string, block uint64, contract common.Ad
 	}
 	digest, _ := statedb.ReadAt(x.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), block)
 	digests, _ := rlp.EncodeToBytes([][]byte{digest})
-	group, receipt := entry.Groups[0], entry.Groups[0].Results[0]
-	old := []any{group.Group, []any{[]any{receipt.Index, receipt.Result}}, crypto.Keccak256(digests)[:16], false, group.WrittenAt}
+	group := entry.Groups[0]
+	receipt, _ := rlp.EncodeToBytes([]any{r.Transaction, r.From, r.Contract, r.Status, r.GasUsed, r.Logs, r.Revert})
+	old := []any{group.Group, []any{[]any{r.Index, crypto.Keccak256(receipt)[:16]}}, crypto.Keccak256(digests)[:16], false, group.WrittenAt}
 	statedb.Save(x.Journal.Db, key, []any{entry.Hash, []any{old}}, nil)
 	statedb.Save(x.Journal.Db, statedb.Key(statedb.FormatKey), []any{uint64(1), c.nodes[party].Chain.Genesis.Load()}, nil)
 }
@@ -40,9 +40,9 @@ func TestJournalOfFormat1StillGuardsItsBlocks(t *testing.T) {
 			c.commit(a)
 			tx := c.set(a, 0, contract, 0, 80)
 			c.commit(a)
-			block := c.receipt(a, tx).Block
+			receipt := c.receipt(a, tx)
 			c.stops["A"]()
-			c.writeFormat1("A", block, contract)
+			c.writeFormat1("A", receipt)
 			c.startWith("A", c.stores["A"])
 			if found := c.damageLastPayload("A", write(0, value)).Status().Incidents; len(found) != alarms {
 				t.Error(found)

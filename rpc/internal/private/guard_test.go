@@ -3,6 +3,7 @@ package private
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -204,5 +205,57 @@ func TestGuardWatchesSmallerGroupsAfterAVoid(t *testing.T) {
 	c.wantReceipt(kept, "", a)
 	if isWatched, err := a.Journal.HasServed(group, at); !isWatched || err != nil {
 		t.Errorf("A serves a result that its journal lacks, so the guard would accept any other; error %v", err)
+	}
+}
+
+// The parties void the lost state of their checkpoint, and go on. B then delivers an old payload that sets another slot than the later
+// write. SECURITY.md says that the guard stops the group.
+func TestGuardCoversTheStateFromBeforeAGroupWasFinal(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...), 0)
+	_, contract := c.private(c.nodes["A"], 0, nil, box, "B")
+	c.commit(c.all()...)
+	deliver := c.untagged("B", wire.Transaction{Version: wire.Version2, To: &contract, Data: write(1, 66), Parties: ab})
+	c.commit(c.all()...)
+	var before []string
+	c.edit("A", func(m *fakeManager) { before = slices.Collect(maps.Keys(m.payloads)) })
+	c.set(c.nodes["A"], 0, contract, 2, 5, "B") // is lost too, or the nodes would not need the checkpoint's state
+	c.commit(c.all()...)
+	c.upgradeUntilFinal(ab...)
+	for _, party := range ab {
+		c.stops[party]()
+	}
+	for _, party := range ab {
+		c.edit(party, func(m *fakeManager) {
+			maps.DeleteFunc(m.payloads, func(name string, _ *tm.Payload) bool { return !slices.Contains(before, name) })
+		})
+	}
+	a, b := c.rebuild("A"), c.rebuild("B")
+	c.commit(c.all()...)
+	for _, x := range []*Node{a, b} {
+		if !x.CurrentHolds()[wire.PartiesHash(ab)].HoldsPast {
+			t.Fatal("the scene is wrong:", x.Status())
+		}
+	}
+	c.void(a, b)
+	c.untilFree(a, b)
+	c.stops["B"]() // as a cheat, it sends no digest that would show the difference
+
+	tx := c.set(a, 0, contract, 0, 80, "B")
+	block := c.commit(a)
+	secondSlot := func() string {
+		return c.portOf(a)("eth_getStorageAt", fmt.Sprintf(`["%v","0x1","%#x"]`, contract, block)).Get("result").Str
+	}
+	served := secondSlot()
+	if c.wantReceipt(tx, "", a); served == "" || guardStops(a) > 0 || !a.Ledger.Registry.Standing(wire.PartiesHash(ab)).IsFinalAfter(block-1) {
+		t.Fatal("the scene is wrong:", served, a.Status())
+	}
+	deliver()
+	c.until("the old payload has run", func() bool {
+		value, _ := a.Storage(contract, common.Hash{31: 1}, c.commit(a))
+		return value == common.Hash{31: 66}
+	})
+	if now := secondSlot(); now != "" && now != served || guardStops(a) == 0 {
+		t.Errorf("the slot was %s in block %d, and is now %q; the guard has stopped %d groups", served, block, now, guardStops(a))
 	}
 }

@@ -193,6 +193,18 @@ func (l *life) hasForgedPast(party string, parties []string) bool {
 	return isNamed && !l.nodes[party].Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinal()
 }
 
+// blockedChanges returns the number of approved changes that wait for new parties with a forged past.
+func (l *life) blockedChanges(party string) (count int) {
+	x := l.nodes[party]
+	all, _ := x.PartyChanges()
+	for _, change := range all {
+		if p := x.ProposalAt(&change.Address); p != nil && p.IsTagged && change.State == ledger.ChangeApproved && l.hasForgedPast(party, p.After()) {
+			count++
+		}
+	}
+	return count
+}
+
 // hasLostChainID reports whether a forged change has given some parties the id of another group. The URL that names them then shows
 // their own transactions under that id, and so need not agree with the URLs of the other group.
 func (n *network) hasLostChainID(x *Node, parties []string) bool {

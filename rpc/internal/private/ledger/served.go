@@ -47,6 +47,7 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 	for _, group := range slices.SortedFunc(maps.Keys(results), common.Hash.Cmp) {
 		before, now := served[group], results[group]
 		now.Group, now.WrittenAt = group, max(block, x.Head.Number)
+		both := now.With(before)
 		switch {
 		case !wasServed || slices.Contains(acknowledged, group):
 		case !before.AgreesWith(now):
@@ -54,10 +55,10 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 				return err
 			}
 			now, now.Group = before, group
-		case !before.IsOpen || now.IsOpen && len(now.With(before).Results) == len(before.Results): // nothing is new
+		case !before.IsOpen || now.IsOpen && len(both.Results) == len(before.Results) && slices.Equal(both.OnlyFor, before.OnlyFor): // nothing is new
 			now, now.Group = before, group
 		default:
-			now = now.With(before)
+			now = both
 		}
 		entry.Groups = append(entry.Groups, now)
 	}

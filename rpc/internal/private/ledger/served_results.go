@@ -26,29 +26,39 @@ func fingerprintOf(values ...any) statedb.Fingerprint {
 func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock, isItemized bool) (map[common.Hash]statedb.ServedGroup, error) {
 	results := map[common.Hash]statedb.ServedGroup{}
 	add := func(group common.Hash, result statedb.ServedResult) {
-		results[group] = statedb.ServedGroup{Results: append(results[group].Results, result)}
+		each := results[group]
+		each.Results = append(each.Results, result)
+		results[group] = each
 	}
 	for _, r := range found.Receipts {
 		// The reason is left out, as another release of geth may word it differently.
-		add(r.Group, statedb.ServedResult{Index: r.Index, Result: fingerprintOf(r.Transaction, r.From, r.Contract, r.Status, r.GasUsed, r.Logs, r.Revert)})
+		fields := []any{r.Transaction, r.From, r.Contract, r.Status, r.GasUsed, r.Logs, r.Revert}
+		if isItemized {
+			fields = append(fields, len(r.Signed) > 0) // it has used its signer's nonce
+		}
+		add(r.Group, statedb.ServedResult{Index: r.Index, Result: fingerprintOf(fields...)})
+	}
+	for _, step := range found.Waiting {
+		for _, group := range step.Concerned() {
+			each := results[group]
+			if !isItemized || slices.Contains(step.Groups, group) || step.LacksText() || each.IsOpen && len(each.OnlyFor) == 0 {
+				each.OnlyFor = nil
+			} else {
+				each.OnlyFor = slices.SortedFunc(slices.Values(slices.Concat(each.OnlyFor, step.Contracts)), common.Address.Cmp)
+			}
+			each.IsOpen = true
+			results[group] = each
+		}
 	}
 	var err error
 	if isItemized {
 		err = l.eachContractResult(block, found, func(group common.Hash, result statedb.ServedResult) {
-			isPaused := func(step statedb.Waiting) bool { // the gate does not serve the contract then
-				return slices.Contains(step.Groups, group) || step.Names(result.Contract) && slices.Contains(step.Concerned(), group)
-			}
-			if !slices.ContainsFunc(found.Waiting, isPaused) {
+			if !results[group].MayGet(result) { // otherwise the contract is paused, and the gate does not serve it
 				add(group, result)
 			}
 		})
 	} else {
 		err = l.addJointDigests(block, found, results)
-	}
-	for _, step := range found.Waiting {
-		for _, group := range step.Concerned() {
-			results[group] = statedb.ServedGroup{Results: results[group].Results, IsOpen: true}
-		}
 	}
 	maps.DeleteFunc(results, func(group common.Hash, _ statedb.ServedGroup) bool {
 		return !l.Registry.Standing(group).IsFinalAfter(block - 1)
@@ -93,9 +103,16 @@ func (l *Ledger) eachContractResult(block uint64, found *statedb.StoredBlock, vi
 			}
 			writers = before.Parties // this node is no party of the remaining group
 		}
-		if len(written[address]) > 0 || before.Nonce != now.Nonce || before.Code != now.Code {
-			visit(writers, statedb.ServedResult{Contract: address, Index: statedb.ServedWrites, Result: fingerprintOf(now.Nonce, now.Code, written[address])})
+		if len(written[address]) == 0 && before.Nonce == now.Nonce && before.Code == now.Code {
+			continue
 		}
+		// The contract's present digest would also cover its parties.
+		earlier, err := start.Read(statedb.Key(statedb.DigestKey, address[:]))
+		if err != nil {
+			return err
+		}
+		result := fingerprintOf(earlier, now.Nonce, now.Code, written[address])
+		visit(writers, statedb.ServedResult{Contract: address, Index: statedb.ServedWrites, Result: result})
 	}
 	return nil
 }
@@ -123,7 +140,9 @@ func (l *Ledger) addJointDigests(block uint64, found *statedb.StoredBlock, resul
 		}
 	}
 	for group, all := range digests {
-		results[group] = statedb.ServedGroup{Results: results[group].Results, Contracts: fingerprintOf(all...)}
+		if !results[group].IsOpen {
+			results[group] = statedb.ServedGroup{Results: results[group].Results, Contracts: fingerprintOf(all...)}
+		}
 	}
 	return nil
 }

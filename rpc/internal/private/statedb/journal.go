@@ -111,6 +111,8 @@ type ServedGroup struct {
 	Contracts Fingerprint // of the digests of those that have changed
 	IsOpen    bool        // some of its steps wait, so it may get more results
 	WrittenAt uint64      // the node's head then
+	// OnlyFor has the contracts that may get more results, sorted, if only changes of parties wait and do not pause the whole group.
+	OnlyFor []common.Address `rlp:"optional"`
 }
 
 // A ServedResult is a receipt, or something that has happened to a contract.
@@ -130,13 +132,23 @@ func (r ServedResult) compare(other ServedResult) int {
 	return cmp.Or(cmp.Compare(r.Index, other.Index), r.Contract.Cmp(other.Contract))
 }
 
+// MayGet reports whether a result can still be added.
+func (s ServedGroup) MayGet(r ServedResult) bool {
+	_, isNamed := slices.BinarySearchFunc(s.OnlyFor, r.Contract, common.Address.Cmp)
+	return s.IsOpen && (len(s.OnlyFor) == 0 || isNamed && r.Index >= ServedArrival)
+}
+
 // AgreesWith reports whether two runs of a block can have the same results in the end.
 func (s ServedGroup) AgreesWith(other ServedGroup) bool {
-	all := s.With(other).Results
-	both := len(all)
-	return (s.IsOpen || len(s.Results) == both) && (other.IsOpen || len(other.Results) == both) &&
-		len(slices.CompactFunc(all, func(a, b ServedResult) bool { return a.compare(b) == 0 })) == both &&
-		(s.IsOpen || other.IsOpen || s.Contracts == other.Contracts)
+	return s.mayHaveAllOf(other) && other.mayHaveAllOf(s) && (s.IsOpen || other.IsOpen || s.Contracts == other.Contracts)
+}
+
+func (s ServedGroup) mayHaveAllOf(other ServedGroup) bool {
+	own := slices.SortedFunc(slices.Values(s.Results), ServedResult.compare)
+	return !slices.ContainsFunc(other.Results, func(r ServedResult) bool {
+		i, has := slices.BinarySearchFunc(own, r, ServedResult.compare)
+		return has && own[i] != r || !has && !s.MayGet(r)
+	})
 }
 
 // With returns the results with those of another run too.
@@ -144,6 +156,9 @@ func (s ServedGroup) With(other ServedGroup) ServedGroup {
 	s.Results = slices.Concat(s.Results, other.Results)
 	slices.SortStableFunc(s.Results, ServedResult.compare)
 	s.Results = slices.Compact(s.Results)
+	if s.IsOpen && len(s.OnlyFor) == 0 {
+		s.OnlyFor = other.OnlyFor
+	}
 	return s
 }
 
