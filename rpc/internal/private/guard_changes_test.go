@@ -254,3 +254,51 @@ func TestGuardSeesASignedReceiptVanish(t *testing.T) {
 		})
 	}
 }
+
+// One block has a write, the change by which A leaves that contract, and a change that waits and pauses the contract's former group.
+// A serves the contract that it has left. As a control, the second change comes a block later.
+func TestGuardCoversALeftContractWhoseFormerGroupIsPaused(t *testing.T) {
+	t.Parallel()
+	for _, isSameBlock := range []bool{false, true} {
+		t.Run(fmt.Sprint("same block ", isSameBlock), func(t *testing.T) {
+			t.Parallel()
+			c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+			c.awaitTagsOnly(c.all()...)
+			a := c.nodes["A"]
+			_, shared := c.private(a, 0, nil, box, "D")
+			_, wide := c.private(a, 0, nil, box, "B", "D")
+			c.private(c.nodes["D"], 0, nil, box) // opens the later group, so that the next record is the change
+			c.commit(c.all()...)
+			c.delaying(func() {
+				request := removing("A", shared)
+				request.KeepChainID = new(bool)
+				leaving := c.keptRecord("A", request)
+				moving := c.keptRecord("A", withChainID(removing("B", wide)))
+				c.holdByMarker(abd)
+				c.commit(c.all()...)
+				c.stops["D"]()
+
+				tx := c.set(a, 0, shared, 0, 80, "D")
+				c.public(2, &wire.MarkerAddress, leaving)
+				if !isSameBlock {
+					c.commit(a)
+				}
+				c.public(2, &wire.MarkerAddress, moving)
+				last := c.commit(a)
+				block := c.receipt(a, tx).Block
+				served := c.slotAtPort(a, shared, block)
+				_, hasLeft := a.WritableParties(shared)
+				if common.HexToHash(served) != (common.Hash{31: 80}) || hasLeft == nil || (block == last) != isSameBlock ||
+					a.CurrentHolds()[wire.PartiesHash(ad)].At.Block() != last {
+					t.Fatal("the scene is wrong:", served, hasLeft, block, last, a.CurrentHolds())
+				}
+
+				a = c.damageLastPayload("A", write(0, 81))
+				c.commit(a)
+				if now := c.slotAtPort(a, shared, block); now != "" && now != served || guardStops(a) == 0 {
+					t.Errorf("the slot was %s in block %d, and is now %q; the guard has stopped %d groups", served, block, now, guardStops(a))
+				}
+			})
+		})
+	}
+}

@@ -208,37 +208,52 @@ func TestGuardWatchesSmallerGroupsAfterAVoid(t *testing.T) {
 	}
 }
 
+// checkpointToLose makes a group of A and B final, beside an old member. B keeps an old payload back. loseAndVoid has both lose
+// the checkpoint's state and the write before it, and void these.
+func checkpointToLose(t *testing.T) (c *consortium, contract common.Address, deliver, loseAndVoid func()) {
+	c = newConsortium(newNetwork(t, abd...), 0)
+	_, contract = c.private(c.nodes["A"], 0, nil, box, "B")
+	c.commit(c.all()...)
+	deliver = c.untagged("B", wire.Transaction{Version: wire.Version2, To: &contract, Data: write(1, 66), Parties: ab})
+	c.commit(c.all()...)
+	var before, lost []string
+	c.edit("A", func(m *fakeManager) { before = slices.Collect(maps.Keys(m.payloads)) })
+	c.set(c.nodes["A"], 0, contract, 2, 5, "B")
+	c.commit(c.all()...)
+	c.upgradeUntilFinal(ab...)
+	for _, party := range ab {
+		c.edit(party, func(m *fakeManager) { lost = append(lost, wire.Without(slices.Collect(maps.Keys(m.payloads)), before...)...) })
+	}
+	return c, contract, deliver, func() {
+		for _, party := range ab {
+			c.stops[party]()
+		}
+		for _, party := range ab {
+			c.edit(party, func(m *fakeManager) {
+				for _, name := range lost {
+					delete(m.payloads, name)
+				}
+			})
+		}
+		a, b := c.rebuild("A"), c.rebuild("B")
+		c.commit(c.all()...)
+		for _, x := range []*Node{a, b} {
+			if !x.CurrentHolds()[wire.PartiesHash(ab)].HoldsPast {
+				t.Fatal("the scene is wrong:", x.Status())
+			}
+		}
+		c.void(a, b)
+		c.until("the groups are free", func() bool { c.commit(a, b); return len(a.CurrentHolds())+len(b.CurrentHolds()) == 0 })
+	}
+}
+
 // The parties void the lost state of their checkpoint, and go on. B then delivers an old payload that sets another slot than the later
 // write. SECURITY.md says that the guard stops the group.
 func TestGuardCoversTheStateFromBeforeAGroupWasFinal(t *testing.T) {
 	t.Parallel()
-	c := newConsortium(newNetwork(t, abd...), 0)
-	_, contract := c.private(c.nodes["A"], 0, nil, box, "B")
-	c.commit(c.all()...)
-	deliver := c.untagged("B", wire.Transaction{Version: wire.Version2, To: &contract, Data: write(1, 66), Parties: ab})
-	c.commit(c.all()...)
-	var before []string
-	c.edit("A", func(m *fakeManager) { before = slices.Collect(maps.Keys(m.payloads)) })
-	c.set(c.nodes["A"], 0, contract, 2, 5, "B") // is lost too, or the nodes would not need the checkpoint's state
-	c.commit(c.all()...)
-	c.upgradeUntilFinal(ab...)
-	for _, party := range ab {
-		c.stops[party]()
-	}
-	for _, party := range ab {
-		c.edit(party, func(m *fakeManager) {
-			maps.DeleteFunc(m.payloads, func(name string, _ *tm.Payload) bool { return !slices.Contains(before, name) })
-		})
-	}
-	a, b := c.rebuild("A"), c.rebuild("B")
-	c.commit(c.all()...)
-	for _, x := range []*Node{a, b} {
-		if !x.CurrentHolds()[wire.PartiesHash(ab)].HoldsPast {
-			t.Fatal("the scene is wrong:", x.Status())
-		}
-	}
-	c.void(a, b)
-	c.untilFree(a, b)
+	c, contract, deliver, loseAndVoid := checkpointToLose(t)
+	loseAndVoid()
+	a := c.nodes["A"]
 	c.stops["B"]() // as a cheat, it sends no digest that would show the difference
 
 	tx := c.set(a, 0, contract, 0, 80, "B")
@@ -257,5 +272,21 @@ func TestGuardCoversTheStateFromBeforeAGroupWasFinal(t *testing.T) {
 	})
 	if now := secondSlot(); now != "" && now != served || guardStops(a) == 0 {
 		t.Errorf("the slot was %s in block %d, and is now %q; the guard has stopped %d groups", served, block, now, guardStops(a))
+	}
+}
+
+// Nobody cheats. The parties have served a write of their final group, lose the checkpoint's state, and void that. The vote is to
+// count as their acknowledgement.
+func TestVoidOfACheckpointCountsAsAnAcknowledgement(t *testing.T) {
+	t.Parallel()
+	c, contract, _, loseAndVoid := checkpointToLose(t)
+	tx := c.set(c.nodes["A"], 0, contract, 0, 80, "B")
+	c.commit(c.all()...)
+	c.wantReceipt(tx, "", c.nodes["A"], c.nodes["B"])
+	loseAndVoid()
+	for _, party := range ab {
+		if x := c.nodes[party]; guardStops(x) > 0 {
+			t.Errorf("%s has voted for the void, and its guard has stopped the group: %v", party, x.Status().Incidents)
+		}
 	}
 }

@@ -52,8 +52,8 @@ func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock, isItemiz
 	}
 	var err error
 	if isItemized {
-		err = l.eachContractResult(block, found, func(group common.Hash, result statedb.ServedResult) {
-			if !results[group].MayGet(result) { // otherwise the contract is paused, and the gate does not serve it
+		err = l.eachContractResult(block, found, func(group common.Hash, result statedb.ServedResult, hasLeft bool) {
+			if hasLeft || !results[group].MayGet(result) { // otherwise the contract is paused, and the gate does not serve it
 				add(group, result)
 			}
 		})
@@ -67,7 +67,9 @@ func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock, isItemiz
 }
 
 // eachContractResult visits what a block has done to contracts, in the same order in each run.
-func (l *Ledger) eachContractResult(block uint64, found *statedb.StoredBlock, visit func(group common.Hash, result statedb.ServedResult)) error {
+func (l *Ledger) eachContractResult(
+	block uint64, found *statedb.StoredBlock, visit func(group common.Hash, result statedb.ServedResult, hasLeft bool),
+) error {
 	var contracts []common.Address
 	written := map[common.Address][]any{}
 	for _, changed := range found.Changed {
@@ -98,7 +100,7 @@ func (l *Ledger) eachContractResult(block uint64, found *statedb.StoredBlock, vi
 			if err = errors.Join(err, digestErr); err != nil {
 				return err
 			} else if !hasLeft { // what the address had before may belong to other parties, and so must not count
-				visit(now.Parties, statedb.ServedResult{Contract: address, Index: statedb.ServedArrival, Result: fingerprintOf(digest)})
+				visit(now.Parties, statedb.ServedResult{Contract: address, Index: statedb.ServedArrival, Result: fingerprintOf(digest)}, false)
 				continue
 			}
 			writers = before.Parties // this node is no party of the remaining group
@@ -112,7 +114,7 @@ func (l *Ledger) eachContractResult(block uint64, found *statedb.StoredBlock, vi
 			return err
 		}
 		result := fingerprintOf(earlier, now.Nonce, now.Code, written[address])
-		visit(writers, statedb.ServedResult{Contract: address, Index: statedb.ServedWrites, Result: result})
+		visit(writers, statedb.ServedResult{Contract: address, Index: statedb.ServedWrites, Result: result}, writers != now.Parties)
 	}
 	return nil
 }
