@@ -222,7 +222,9 @@ func checkpointToLose(t *testing.T) (c *consortium, contract common.Address, del
 	c.commit(c.all()...)
 	c.upgradeUntilFinal(ab...)
 	for _, party := range ab {
-		c.edit(party, func(m *fakeManager) { lost = append(lost, wire.Without(slices.Collect(maps.Keys(m.payloads)), before...)...) })
+		c.edit(party, func(m *fakeManager) {
+			lost = append(lost, wire.Without(slices.Collect(maps.Keys(m.payloads)), before...)...)
+		})
 	}
 	return c, contract, deliver, func() {
 		for _, party := range ab {

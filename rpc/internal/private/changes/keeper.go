@@ -84,11 +84,11 @@ type task struct {
 
 // attempt is the progress of a task.
 type attempt struct {
-	what      string
-	due       time.Time
-	started   time.Time // zero unless it is running
-	failures  int
-	err       error
+	what     string
+	due      time.Time
+	started  time.Time // zero unless it is running
+	failures int
+	err      error
 }
 
 // Keep carries out tasks, and answers the other parties, until ctx ends.

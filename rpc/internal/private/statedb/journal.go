@@ -199,7 +199,9 @@ func (j *Journal) FirstWaits(from, to uint64) (map[common.Hash]uint64, error) {
 func (j *Journal) HasServed(group common.Hash, at wire.Position) (bool, error) {
 	var entry ServedBlock
 	_, err := j.Load(Key(ServedBlockKey, wire.Number(at.Block())), &entry)
-	isStep := func(r ServedResult) bool { return r.Index < ServedArrival && wire.PositionOf(at.Block(), int(r.Index)) == at }
+	isStep := func(r ServedResult) bool {
+		return r.Index < ServedArrival && wire.PositionOf(at.Block(), int(r.Index)) == at
+	}
 	return slices.ContainsFunc(entry.Groups, func(each ServedGroup) bool {
 		return each.Group == group && (!each.IsOpen || slices.ContainsFunc(each.Results, isStep))
 	}), j.Blame(err)
