@@ -149,7 +149,7 @@ func (x *Executor) lastUndecided(kept uint64) (uint64, error) {
 		isOpenAgain := isOwnVote && hasLostVote[group]
 		if isOwnVote && d.At.Block() > kept {
 			hasLostVote[group] = true
-		} else if isOwnVote && vote.IsOwn() { // a retired key's may be a thief's
+		} else if isOwnVote && x.Registry.Ballot(group, nil).WasCastAt(d.At) { // otherwise it is a copy, or may be a thief's
 			delete(hasLostVote, group)
 		}
 		if first := x.firstDecidedBlock(d.Content()); first > 0 && (d.At.Block() > block || isOpenAgain) {

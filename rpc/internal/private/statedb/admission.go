@@ -54,25 +54,40 @@ func (r *Registry) WouldCount(d *wire.Decided) (*wire.Decided, bool) {
 	return d, r.admits(d)
 }
 
-// trusted returns a decision without the signatures of this node's retired keys, unless a later key of its own has signed too. A
-// vote or an answer has that key as a further party, which is taken out here. On its own node it stays a signer, and so has a count of
-// votes that the thief of a retired key cannot disturb.
+// trusted returns the next decision without the signatures of this node's retired keys, unless a later key of its own has signed too.
+// A vote or an answer has that key as a further party, which is taken out here.
 func (r *Registry) trusted(given *wire.Decided) *wire.Decided {
 	d := *given
-	if !wire.Overlaps(d.Signers, r.notRetired(d.Own)) {
-		if d.Content().Kind == wire.VoidVote { // it counts like another party's, as it can give up the secret on the other nodes
-			d.Own = nil
-		}
+	if d.Content().Kind == wire.VoidVote {
+		return r.trustedVote(d)
+	} else if !wire.Overlaps(d.Signers, r.notRetired(d.Own)) {
 		d.Signers = wire.Without(d.Signers, d.Own...)
-	}
-	if later := d.Motion.Flagged(wire.FlagAfter); d.Content().Kind == wire.VoidVote && len(later) == 1 {
-		d.Motion.Parties, d.Signers = wire.Without(d.Motion.Parties, later...), wire.Without(d.Signers, wire.Without(later, d.Own...)...)
-		d.Content().Flags = slices.DeleteFunc(slices.Clone(d.Content().Flags), func(flags byte) bool { return flags&wire.FlagAfter != 0 })
 	}
 	if kind := d.Content().Kind; kind == wire.Acceptance || kind == wire.Objection {
 		const inChange = wire.FlagBefore | wire.FlagAfter
 		d.Motion.Parties = d.Motion.Flagged(inChange)
 		d.Content().Flags = slices.DeleteFunc(slices.Clone(d.Content().Flags), func(flags byte) bool { return flags&inChange == 0 })
+	}
+	return &d
+}
+
+// trustedVote is trusted for a vote. Any party can publish a vote again with its own signature added, or with others left out, so
+// only the signatures count that are later than their key's last vote. The later key stays a signer on its own node, and so has a count
+// of votes that the thief of a retired key cannot disturb.
+func (r *Registry) trustedVote(d wire.Decided) *wire.Decided {
+	deciding := r.notRetired(d.Own)
+	if later := d.Motion.Flagged(wire.FlagAfter); len(later) == 1 {
+		d.Motion.Parties, d.Signers = wire.Without(d.Motion.Parties, later...), wire.Without(d.Signers, wire.Without(later, d.Own...)...)
+		d.Content().Flags = slices.DeleteFunc(slices.Clone(d.Content().Flags), func(flags byte) bool { return flags&wire.FlagAfter != 0 })
+		if slices.Contains(deciding, later[0]) {
+			deciding = later
+		}
+	}
+	if g := r.groups[wire.PartiesHash(d.Motion.Parties)]; g != nil {
+		d.Signers = slices.DeleteFunc(slices.Clone(d.Signers), func(party string) bool { return d.Content().Number <= g.numbers[party] })
+	}
+	if !wire.Overlaps(d.Signers, deciding) { // it counts like another party's, as it can give up the secret on the other nodes
+		d.Own = nil
 	}
 	return &d
 }

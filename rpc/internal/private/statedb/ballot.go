@@ -57,7 +57,7 @@ type voided struct {
 // castVote is a vote or a withdrawal of this node.
 type castVote struct {
 	first wire.Position // see Decision.VotedFrom
-	in    uint64        // the block that has it
+	at    wire.Position // of its record
 }
 
 // maxVotes is the number of a party's votes that count in a group. One more counts for each maxVotes blocks, so that a party can
@@ -68,11 +68,11 @@ const maxVotes = 1000
 // continue from a higher one.
 const maxHonestNumber = 1 << 62
 
-// takesVote reports whether a vote is later than the last one of a signer.
+// takesVote reports whether a trusted vote has a signer that may still vote.
 func (g *openedGroup) takesVote(d *wire.Decided) bool {
 	vote, allowed := d.Content(), maxVotes+(d.At.Block()-g.keys[0].Opened)/maxVotes
-	isNew := func(party string) bool { return vote.Number > g.numbers[party] && g.counts[party] < allowed }
-	return vote.Span.First <= vote.Span.Last && vote.Span.Last.Block() < d.At.Block() && slices.ContainsFunc(d.Signers, isNew)
+	mayVote := func(party string) bool { return g.counts[party] < allowed }
+	return vote.Span.First <= vote.Span.Last && vote.Span.Last.Block() < d.At.Block() && slices.ContainsFunc(d.Signers, mayVote)
 }
 
 // countVote replaces the open vote of the signers. A vote for the empty span withdraws it.
@@ -80,18 +80,17 @@ func (g *openedGroup) countVote(d *wire.Decided) {
 	if g.open == nil {
 		g.numbers, g.counts, g.open, g.ended = map[string]uint64{}, map[string]uint64{}, map[string]*wire.Decided{}, map[wire.Subject]*endedVote{}
 	}
+	vote := d.Content()
 	for _, party := range d.Signers {
-		if vote := d.Content(); vote.Number > g.numbers[party] {
-			if g.counts[party]++; d.IsOwn() && vote.Number < maxHonestNumber {
-				g.own = max(g.own, vote.Number)
-			}
-			if g.numbers[party], g.open[party] = vote.Number, d; vote.Span == (wire.Span{}) {
-				delete(g.open, party)
-			}
+		g.counts[party]++
+		if g.numbers[party], g.open[party] = vote.Number, d; vote.Span == (wire.Span{}) {
+			delete(g.open, party)
 		}
 	}
 	if d.IsOwn() {
-		g.cast = append(g.cast, castVote{d.Content().VotedFrom(), d.At.Block()})
+		if g.cast = append(g.cast, castVote{vote.VotedFrom(), d.At}); vote.Number < maxHonestNumber {
+			g.own = max(g.own, vote.Number)
+		}
 	}
 	for party, earlier := range g.open { // a later key replaces the node's other votes, though they still count on the other nodes
 		if earlier != d && earlier.IsOwn() && d.IsOwn() && !wire.IsSubset(d.Signers, g.parties) {
@@ -229,6 +228,11 @@ func (b Ballot) WasVoidBefore(at wire.Position, block uint64) bool {
 	return slices.ContainsFunc(b.Voided, func(v voided) bool { return v.covers(at) && v.In < block })
 }
 
+// WasCastAt reports whether a record has counted as a vote of this node.
+func (b Ballot) WasCastAt(record wire.Position) bool {
+	return slices.ContainsFunc(b.cast, func(each castVote) bool { return each.at == record })
+}
+
 // FirstsAfter returns the first steps of the votes that this node has cast after a block, or that have ended for it since.
 func (b Ballot) FirstsAfter(block uint64) (firsts []wire.Position) {
 	for _, each := range b.Voided {
@@ -237,7 +241,7 @@ func (b Ballot) FirstsAfter(block uint64) (firsts []wire.Position) {
 		}
 	}
 	for _, each := range b.cast {
-		if each.in > block {
+		if each.at.Block() > block {
 			firsts = append(firsts, each.first)
 		}
 	}
