@@ -304,11 +304,17 @@ func (c cheat) publishKeptRecord() {
 	}
 }
 
-// repeatTransaction sends the data of a marker or a record again, also from a chain that was lost.
+// repeatTransaction sends the data of a marker or a record again, also from a chain that was lost. A party can add its own signature
+// to a record, and leave out others.
 func (c cheat) repeatTransaction() {
-	if len(c.published) > 0 {
-		c.public(c.IntN(2), &wire.MarkerAddress, oneOf(c.consortium, c.published).Data())
+	if len(c.published) == 0 {
+		return
 	}
+	account, data := c.IntN(2), oneOf(c.consortium, c.published).Data()
+	if record := new(tm.Record); json.Unmarshal(data, record) == nil && slices.Contains(record.Parties, c.party) && c.IntN(3) > 0 {
+		data = c.rewrapped(data, []string{c.party}, oneOf(c.consortium, append(record.Parties, "nobody")))
+	}
+	c.public(account, &wire.MarkerAddress, data)
 }
 
 // sendPayload sends a write, a proposal or a vote, with a tagged marker, an untagged one, or an announcement.

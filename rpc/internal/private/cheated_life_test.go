@@ -139,6 +139,9 @@ func (l *life) cheating() (parties []string) {
 }
 
 func (l *life) explainFailure() {
+	if l.Failed() {
+		l.Log(l.counts)
+	}
 	for _, party := range honestParties {
 		if l.Failed() {
 			now, done := l.nodes[party].Inspect()
@@ -304,6 +307,7 @@ func (l *life) accident() {
 	case action < 17:
 		head := l.commit(l.all()...)
 		l.goBack(max(l.firstBlock, head-min(head, 1+l.Uint64N(15))))
+		l.awaitDigestsOfThisChain()
 		clear(l.backups) // they are of the lost chain
 		l.signNextStored()
 		l.counts["chains"]++
@@ -315,6 +319,26 @@ func (l *life) accident() {
 	l.commit(l.all()...)
 	l.awaitOldBlocks()
 	l.untilServed()
+}
+
+// awaitDigestsOfThisChain waits until the undisturbed contracts' parties have replaced their digests of lost blocks. Such a digest stops
+// its contract for a moment if the new chain reaches that block first.
+func (l *life) awaitDigestsOfThisChain() {
+	head, _ := l.chain.Client().BlockNumber(l.Context())
+	l.until("the digests of lost blocks are replaced", func() bool {
+		l.Lock()
+		defer l.Unlock()
+		for _, party := range honestParties {
+			latest := map[common.Address]uint64{}
+			for _, each := range l.managers[party].sent {
+				latest[each.Contract] = each.Block
+			}
+			if slices.ContainsFunc(l.contracts[:undisturbedBoxes], func(a common.Address) bool { return latest[a] > head }) {
+				return false
+			}
+		}
+		return true
+	})
 }
 
 func (l *life) untilServed() {

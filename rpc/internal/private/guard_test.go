@@ -1,6 +1,7 @@
 package private
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,7 +21,13 @@ import (
 // damageLastPayload changes the value that a node's last payload writes, and has the node run its blocks again.
 func (c *consortium) damageLastPayload(party string, data []byte) *Node {
 	c.edit(party, func(m *fakeManager) {
-		hash := string(m.arrivals[len(m.arrivals)-1])
+		var hash string
+		for _, each := range slices.Backward(m.arrivals) { // each attempt at a decision can add an attachment
+			var part statedb.AttachmentPart
+			if hash = string(each); json.Unmarshal(m.payloads[hash].Payload, &part) != nil || part.Content == nil {
+				break
+			}
+		}
 		damaged := *m.payloads[hash]
 		t := wire.Decode(damaged.Payload)
 		t.Data = data

@@ -270,7 +270,7 @@ func (m *fakeManager) getDigests(request *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(request.Context(), 500*time.Millisecond)
 	defer cancel()
 	m.await(ctx, func() bool { return after < len(m.digests) })
-	return map[string]any{"cursor": len(m.digests), "digests": m.digests[after:]}, nil
+	return map[string]any{"cursor": len(m.digests), "digests": m.digests[min(after, len(m.digests)):]}, nil
 }
 
 // await waits until there is news or ctx ends. The caller holds the network's lock, which is released meanwhile.

@@ -34,7 +34,9 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
 		return nil
 	}
 	enter := func(patience time.Duration) (err error) {
-		if u := urlOf(ctx); u != nil && !hasRun {
+		if u := urlOf(ctx); u != nil && !hasRun && u.listed == nil {
+			err = api.awaitGroup(ctx, u.groupID, patience)
+		} else if u != nil && !hasRun {
 			_, err = u.enter(ctx, api.Block(), patience)
 		} else {
 			_, err = api.gate.Enter(ctx, api.Block(), lists, patience)

@@ -68,6 +68,12 @@ func (x *Executor) runBlock(ctx context.Context, b *statedb.Fetched, isLatest bo
 
 // commit stores the results of a block and makes them visible. before has the block's earlier results, if these add to them.
 func (x *Executor) commit(r *blockRun, to statedb.Head, before *statedb.StoredBlock, sync bool) error {
+	wasChecked := r.block.Number() <= x.checked
+	if wasChecked { // a process that is killed before the guard has seen the new results checks them at its next start
+		if err := x.saveCheckedUpTo(r.block.Number()-1, pebble.NoSync); err != nil {
+			return err
+		}
+	}
 	stored, changed, err := x.Store.Commit(to, r.block, r.Results, before, sync)
 	if err != nil {
 		return err
@@ -76,8 +82,11 @@ func (x *Executor) commit(r *blockRun, to statedb.Head, before *statedb.StoredBl
 	if slices.ContainsFunc(r.Executed, func(e statedb.Executed) bool { return e.Version < wire.Version4 }) {
 		err = x.noteHadUntagged()
 	}
-	if err == nil && (isNew || r.block.Number() <= x.checked) {
+	if err == nil && (isNew || wasChecked) {
 		err = x.checkBlock(r.block.Number(), stored)
+	}
+	if err == nil && wasChecked {
+		err = x.saveChecked(pebble.NoSync)
 	}
 	if err = cmp.Or(err, x.moveTo(to, r, stored, before, changed, isNew && err == nil)); err != nil {
 		return evm.Fatal{Cause: err} // the store is ahead of the cache

@@ -196,8 +196,15 @@ func (a *Agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 		}
 	}
 	var receipt *wire.Receipt
+	judged := maps.Values(found.receipts)
 	if tx != nil {
 		receipt = found.receipts[*tx]
+		judged = slices.Values([]*wire.Receipt{cmp.Or(receipt, new(wire.Receipt))})
+	}
+	for r := range judged { // the store has a late result before the guard has seen it, and the hold ends only then
+		if h := a.holds[r.Group]; h.At != 0 && h.At <= wire.PositionOf(block, int(r.Index)) {
+			return a.ErrHeld(h)
+		}
 	}
 	wasFinal := receipt != nil && a.Registry.Standing(receipt.Group).IsFinalAfter(block)
 	for _, h := range a.holds {

@@ -104,6 +104,14 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 		return cmp.Or(err, a.judgeAbsence(contract, block, false))
 	}
 	first, err := statedb.FirstBlockOf(a.Store.Db, contract)
+	errJoined := refusal(ReasonNoHistory, "this node got the private contract %v in block %d, and does not have its earlier states", contract, first)
+	// A change with tags runs even if the node has lost the transaction that has proposed it. Children have witnesses too.
+	isChange := func(d *wire.Decided) bool { return d.Content().Kind == wire.ApplyVote }
+	if handedOver, failure := statedb.HandoverAfter(a.Store.Db, contract, block); failure != nil {
+		return failure
+	} else if handedOver == first && slices.ContainsFunc(a.Registry.StepsIn(first), isChange) {
+		return errJoined
+	}
 	for address, p := range a.Extensions {
 		if err != nil || !p.Names(contract) {
 			continue
@@ -113,7 +121,7 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 			outcome, changed = statedb.Approved[:], change.At.Block()
 		}
 		if err = failure; changed == first && common.BytesToHash(outcome) == statedb.Approved {
-			return refusal(ReasonNoHistory, "this node got the private contract %v in block %d, and does not have its earlier states", contract, first)
+			return errJoined
 		}
 	}
 	return err

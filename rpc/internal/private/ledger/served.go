@@ -83,7 +83,10 @@ func (x *Executor) stopGroup(group common.Hash, block uint64) error {
 
 // saveChecked stores the last block that agrees with the journal, so that the next start finds the differences again.
 func (x *Executor) saveChecked(options *pebble.WriteOptions) error {
-	agreed := x.checked
+	return x.saveCheckedUpTo(x.checked, options)
+}
+
+func (x *Executor) saveCheckedUpTo(agreed uint64, options *pebble.WriteOptions) error {
 	for _, block := range x.differing {
 		agreed = min(agreed, block-1)
 	}
