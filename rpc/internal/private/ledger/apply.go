@@ -67,6 +67,22 @@ func (r *blockRun) needsSnapshot(h *statedb.Handover, change statedb.DecidedChan
 	return own != change.Handover.Content().Digest, err
 }
 
+// isOvertaken reports whether a contract of a change has gone to another final group. No missing payload can bring it back, so the
+// change must not wait for one: a removed party could pause the contract with a record that it has kept.
+func (r *blockRun) isOvertaken(h *statedb.Handover, change statedb.DecidedChange) (bool, error) {
+	if !wire.Overlaps(change.Own, h.Before) || r.changing.HaveBefore(change.Step(), h.Proposal) {
+		return false, nil
+	}
+	before := wire.PartiesHash(h.Before)
+	for _, address := range h.Contracts {
+		contract, err := r.State.Account(address)
+		if err != nil || contract != nil && contract.Parties != before && r.Registry.Standing(contract.Parties).IsFinalAfter(r.State.Block) {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
 func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChange, step statedb.Waiting) error {
 	isVoid, hasVoted, err := r.votesOn(step)
 	if isVoid || err != nil {
@@ -76,8 +92,12 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 	needsSnapshot, snapshotErr := r.needsSnapshot(h, change)
 	followsMove, moveErr := r.followsMove(h, step.At)
 	needsAnswer, err := r.followsNotice(h, change.At)
-	if err = cmp.Or(snapshotErr, moveErr, err); err != nil {
+	isOvertaken, overtakenErr := r.isOvertaken(h, change)
+	if err = cmp.Or(snapshotErr, moveErr, overtakenErr, err); err != nil {
 		return err
+	} else if isOvertaken && !needsSnapshot && !needsAnswer && !hasVoted {
+		r.State.SetEffect(h.Proposal, h.Address, statedb.Void)
+		return nil
 	}
 	var received *statedb.ReceivedSnapshot
 	switch {

@@ -158,8 +158,12 @@ func (r *Reader) Trace(ctx context.Context, block uint64, tracers map[common.Has
 	run := r.newRun(ctx, r.chain, state.From, blocks[0])
 	run.tracers = maps.Clone(tracers)
 	for _, c := range blocks[0].Candidates {
-		if err := run.runCandidate(c); err != nil || len(run.tracers) == 0 {
+		if err := run.runCandidate(c); err != nil {
 			return err
+		} else if slices.ContainsFunc(run.Waiting, func(step statedb.Waiting) bool { return tracers[step.Transaction] != nil }) {
+			break // it has run without a write that it reads
+		} else if len(run.tracers) == 0 {
+			return nil
 		}
 	}
 	return fmt.Errorf("the transaction manager lacks a payload of block %d", block)

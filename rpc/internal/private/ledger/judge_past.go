@@ -106,10 +106,13 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 	first, err := statedb.FirstBlockOf(a.Store.Db, contract)
 	errJoined := refusal(ReasonNoHistory, "this node got the private contract %v in block %d, and does not have its earlier states", contract, first)
 	// A change with tags runs even if the node has lost the transaction that has proposed it. Children have witnesses too.
-	isChange := func(d *wire.Decided) bool { return d.Content().Kind == wire.ApplyVote }
-	if handedOver, failure := statedb.HandoverAfter(a.Store.Db, contract, block); failure != nil {
-		return failure
-	} else if handedOver == first && slices.ContainsFunc(a.Registry.StepsIn(first), isChange) {
+	handedOver, handoverErr := statedb.HandoverAfter(a.Store.Db, contract, block)
+	arrived, arrivalErr := statedb.NewState(a.Store.Db, first).Account(contract)
+	if err = cmp.Or(err, handoverErr, arrivalErr); err != nil {
+		return err
+	} else if arrived != nil && handedOver == first && slices.ContainsFunc(a.Registry.StepsIn(first), func(d *wire.Decided) bool {
+		return wire.PartiesHash(d.Motion.Flagged(wire.FlagAfter)) == arrived.Parties && !wire.Overlaps(d.Own, d.Motion.Flagged(wire.FlagBefore))
+	}) {
 		return errJoined
 	}
 	for address, p := range a.Extensions {
