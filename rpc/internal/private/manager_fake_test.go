@@ -171,7 +171,7 @@ func (m *fakeManager) sendSigned(request *http.Request) (any, error) {
 	stored, parties := m.payloads[string(sent.Hash)], wire.PartiesOf(append(sent.To, m.party)...)
 	for _, party := range parties {
 		name := append(slices.Clone(sent.Hash), sent.Transaction...)
-		m.network.managers[party].take(name, &tm.Payload{Payload: stored.Payload, Sender: m.party, Parties: parties, Terms: sent.Terms})
+		m.network.managers[party].take(name, &tm.Payload{Payload: stored.Payload, Sender: m.party, Parties: parties, Terms: sent.Terms, Signed: len(sent.Terms) > 0})
 	}
 	return tm.StoredOrigin{Secret: storedSecret, SenderKey: m.party}, nil
 }

@@ -75,6 +75,7 @@ type Payload struct {
 	Sender  string   `json:"sender"`
 	Parties []string `json:"parties"` // of a signed transaction, whose payload is bare data
 	Proven  bool     `json:"proven"`  // the payload has version 4 or later, and every party in Parties would accept it from this node
+	Signed  bool     `json:"signed"`  // the sender has signed the list of Parties, so no other member has made that up
 	Terms   []byte   `json:"terms"`   // of a signed transaction; see SendSigned
 }
 

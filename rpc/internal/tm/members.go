@@ -3,6 +3,7 @@ package tm
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"math"
@@ -230,6 +231,24 @@ func (i *Identity) Silent(keys []string) []string {
 // Departed returns the keys that belong to no member of the network.
 func (i *Identity) Departed(keys []string) []string {
 	return slices.DeleteFunc(slices.Clone(keys), i.IsMember)
+}
+
+// maxStrangers is the number of keys of no known member that Addressable keeps. Their members may just have joined.
+const maxStrangers = 100
+
+// Addressable returns those of some parties that a request may name. A payload without a tag can name any texts as its parties, and
+// the manager would refuse the whole request for one of them, or for their number.
+func (i *Identity) Addressable(parties []string) []string {
+	strangers := 0
+	return slices.DeleteFunc(slices.Clone(parties), func(party string) bool {
+		if slices.Contains(i.Keys, party) || slices.ContainsFunc(i.Members, func(m Member) bool { return m.Key == party }) {
+			return false
+		} else if key, _ := base64.StdEncoding.DecodeString(party); len(key) != 32 || base64.StdEncoding.EncodeToString(key) != party {
+			return true
+		}
+		strangers++
+		return strangers > maxStrangers
+	})
 }
 
 // Sender returns the key that the node sends with: from if that is set, or else preferably a key among the parties.

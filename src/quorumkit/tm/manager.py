@@ -57,6 +57,8 @@ class ReceivedPayload(NamedTuple):
     terms: bytes = b""
     """Terms of that transaction; see `PartyList`."""
     is_proven: bool = False
+    is_signed: bool = False
+    """Whether the sender has signed the list of parties. Any member can hand a node an unsigned one as its own."""
 
 
 class TransactionManager:
@@ -301,7 +303,7 @@ class TransactionManager:
             found = each.content.party_list
             sender = self.enclave.named_sender(stored, (stored.sender, *each.content.parties)) or stored.sender
             if found is not None and sender == each.origin:
-                return ReceivedPayload(body, sender, found.parties, found.terms)
+                return ReceivedPayload(body, sender, found.parties, found.terms, is_signed=each.is_signed())
         return None
 
     def _labelled(self, name: bytes) -> ReceivedPayload | None:

@@ -179,6 +179,8 @@ class PrivateCalls:
                     answer["parties"] = sorted(map(format_public_key, each.parties))
                 if each.is_proven:
                     answer["proven"] = True
+                if each.is_signed:
+                    answer["signed"] = True
                 if each.terms:
                     answer["terms"] = to_base64(each.terms)
             payloads.append(answer)

@@ -58,6 +58,10 @@ class Opened:
         """The keys at both ends of this copy's boxes."""
         return frozenset((self.encrypted.sender, *self.encrypted.recipient_keys))
 
+    def is_signed(self) -> bool:
+        """Whether the content has its origin's signature."""
+        return is_signed_by(self.origin, SIGNED + self.content.body, self.content.signature)
+
 
 class Sharing:
     """Applies these rules to the store. All methods can raise StoreError."""
@@ -84,7 +88,7 @@ class Sharing:
             content.is_provable
             and opened.named_origin in content.parties
             and any(map(self._enclave.holds, content.parties))
-            and is_signed_by(opened.origin, SIGNED + content.body, content.signature)
+            and opened.is_signed()
         )
 
     def find_proven(self, prefix: bytes) -> Opened | None:
@@ -168,7 +172,7 @@ class Sharing:
             raise RefusedError(f"{name} did not encrypt this payload first")
         if content.parties and not content.parties.issuperset((member, opened.origin, opened.own_key)):
             raise RefusedError(f"{name} passes on a payload of other parties")
-        if content.needs_signature and not is_signed_by(opened.origin, SIGNED + content.body, content.signature):
+        if content.needs_signature and not opened.is_signed():
             raise RefusedError(f"{name} passes on a payload without its sender's signature")
 
     async def _put_proven(self, payload: EncryptedPayload) -> None:

@@ -64,7 +64,7 @@ type Page struct {
 
 // Contracts returns a page of this node's private contracts.
 func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, error) {
-	identity, err := c.manager.Refresh(ctx, c.AllParties())
+	identity, err := c.manager.Refresh(ctx, c.manager.LastIdentity().Addressable(c.AllParties()))
 	if err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@ import (
 
 const (
 	maxDigestsPerRequest = 1000
+	maxPartiesPerRequest = 20_000 // in all its digests, which then have a third of the size that the transaction manager takes
 	digestRetry          = time.Second
 )
 

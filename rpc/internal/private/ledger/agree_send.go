@@ -130,7 +130,7 @@ func (a *Agreement) sendUnsent(ctx context.Context) bool {
 			}
 			return false
 		}
-		if len(digests) < maxDigestsPerRequest {
+		if len(digests) == 0 {
 			return true
 		}
 	}
@@ -143,13 +143,22 @@ func (a *Agreement) takeUnsent() ([]tm.Digest, error) {
 	defer a.unlockAll()
 	r := &a.recovery
 	var digests []tm.Digest
+	identity, named := a.manager.LastIdentity(), 0
+	add := func(digest tm.Digest) {
+		if digest.Parties = identity.Addressable(digest.Parties); wire.Overlaps(digest.Parties, identity.Keys) {
+			digests, named = append(digests, digest), named+len(digest.Parties)
+		}
+	}
 	if a.Head.Number < a.Head.Scanned { // blocks are running again, and a later one may overrule them
 		return nil, nil
 	}
 	for contract := range a.unsent {
+		if len(digests) == maxDigestsPerRequest || named >= maxPartiesPerRequest {
+			return digests, nil
+		}
 		parties, exists := a.Contracts[contract]
 		if former := a.Directory.Undone[contract]; !exists && len(former) > 1 {
-			digests = append(digests, tm.Digest{Contract: contract, Parties: former})
+			add(tm.Digest{Contract: contract, Parties: former})
 		}
 		group := wire.PartiesHash(parties)
 		_, isChanging := a.changeOf(contract, a.Head.Number)
@@ -175,12 +184,9 @@ func (a *Agreement) takeUnsent() ([]tm.Digest, error) {
 			if err != nil {
 				return digests, err
 			}
-			digests = append(digests, tm.Digest{Contract: contract, Block: block, Digest: common.BytesToHash(value), Parties: parties})
+			add(tm.Digest{Contract: contract, Block: block, Digest: common.BytesToHash(value), Parties: parties})
 		}
 		delete(a.unsent, contract)
-		if len(digests) == maxDigestsPerRequest {
-			return digests, nil
-		}
 	}
 	a.unsent = map[common.Address]bool{} // an empty map is as slow to visit as it was when it was full
 	return digests, nil

@@ -175,7 +175,7 @@ func (a *Agreement) compareWithSuspects(ctx context.Context) {
 	}
 	clear(r.suspects)
 	a.unlockAll()
-	if parties != nil && a.manager.Compare(ctx, parties) != nil {
+	if parties != nil && a.manager.Compare(ctx, a.manager.LastIdentity().Addressable(parties)) != nil {
 		a.lockAll()
 		defer a.unlockAll()
 		for _, party := range parties {

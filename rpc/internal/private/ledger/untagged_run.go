@@ -64,8 +64,10 @@ func (r *blockRun) runUntagged(c *statedb.Candidate) error {
 	return r.execute(c, t, c.Payload.Sender)
 }
 
+// isOwn reports whether this node has made a payload. Any member can hand a node an unsigned one as the node's own. That can fail the
+// member's own marker, but it must not fail a public transaction, which may have paid ether.
 func (r *blockRun) isOwn(c *statedb.Candidate) bool {
-	return slices.Contains(r.manager.LastIdentity().Keys, c.Payload.Sender)
+	return slices.Contains(r.manager.LastIdentity().Keys, c.Payload.Sender) && (c.IsMarker() || c.Payload.Signed)
 }
 
 // applyChange changes the parties of contracts, at the end of the block with the last approval of a proposal without a tag.
