@@ -61,13 +61,9 @@ func TestRemovedPartyPausesNoContractWithAnOvertakenChange(t *testing.T) {
 			c.private(a, 0, nil, box, "B")
 			c.private(a, 0, nil, box, "D")
 			c.commit(c.all()...)
-			keep := func(request wire.ChangeRequest) []byte {
-				request.KeepChainID = new(bool)
-				return c.keptRecord("A", request)
-			}
 			var kept, removal []byte
 			c.delaying(func() {
-				kept, removal = keep(removing("B", contract)), keep(removing("D", contract))
+				kept, removal = c.keptWithoutMove(removing("B", contract)), c.keptWithoutMove(removing("D", contract))
 				c.takeAway("D")
 			})
 			c.public(1, &wire.MarkerAddress, removal)
@@ -122,6 +118,112 @@ func TestStrangerTakesNoPastOfAChild(t *testing.T) {
 			}
 			c.public(1, &wire.MarkerAddress, kept)
 			c.commit(a, x)
+			c.commit(a, x)
+			if atA := c.portOf(a)("eth_getCode", params).Get("result").Str; served != "0x" || atA != served || !x.IsPrivate(childOf(factory)) {
+				t.Fatal("the scene is wrong:", served, atA)
+			}
+			if now := c.portOf(x)("eth_getCode", params); now.Get("result").Str != served {
+				t.Errorf("C was a party at that block, has answered %s as A does, and now answers %s", served, now.Raw)
+			}
+		})
+	}
+}
+
+// keptWithoutMove is keptRecord for a change that leaves the chain id where it is.
+func (c *consortium) keptWithoutMove(request wire.ChangeRequest) []byte {
+	request.KeepChainID = new(bool)
+	return c.keptRecord("A", request)
+}
+
+// wantUnpaused has A write to a contract without D. The last node must then serve it, and another one of its group.
+func (c *consortium) wantUnpaused(contract, unnamed common.Address, parties []string) {
+	x := c.nodes[parties[len(parties)-1]]
+	c.commit(c.all()...)
+	if err := x.Judge(x.Block(), ledger.Scope{Addresses: []common.Address{contract}}); err != nil {
+		c.Error("D is no party of the contract, which is refused: ", err)
+	}
+	c.taggedWrite(c.nodes["A"], parties, contract, parties[1:])
+	c.commit(c.all()...)
+	if err := x.Judge(x.Block(), ledger.Scope{Addresses: []common.Address{unnamed}}); err != nil {
+		c.Error("a contract that D never had, and that no change names, is refused: ", err)
+	}
+}
+
+// D was removed from a contract, and publishes the record of an overtaken change of it. Something that waits precedes that record:
+// a kept change of another contract that it names, or a false notice.
+func TestOvertakenChangeWaitsForNothing(t *testing.T) {
+	t.Parallel()
+	for _, behind := range []string{"only a missing payload", "a change of another contract", "a false notice"} {
+		t.Run(behind, func(t *testing.T) {
+			t.Parallel()
+			c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+			c.awaitTagsOnly(c.all()...)
+			a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+			_, contract := c.private(a, 0, nil, box, abd...)
+			_, other := c.private(a, 0, nil, box, abd...)
+			_, unnamed := c.private(a, 0, nil, box, "B")
+			c.private(a, 0, nil, box, "D")
+			c.commit(c.all()...)
+			var first, second, removal []byte
+			c.delaying(func() {
+				first, second = c.keptWithoutMove(removing("B", other)), c.keptWithoutMove(removing("B", contract, other))
+				removal = c.keptWithoutMove(removing("D", contract))
+				c.takeAway("D")
+			})
+			c.public(1, &wire.MarkerAddress, removal)
+			c.commit(a, b)
+			c.set(a, 0, contract, 0, 5, "B")
+			c.commit(a, b)
+			c.wantParties(a, contract, ab...)
+			if c.wantValue(contract, 0, 5, a, b); t.Failed() {
+				t.Fatal("the scene is wrong")
+			}
+			c.nodes["D"] = d // for its secret and its manager
+			if behind == "a false notice" {
+				c.claimRemoval(other, abd)
+			} else {
+				c.holdByMarker(abd)
+			}
+			delete(c.nodes, "D")
+			c.commit(a, b)
+			if behind == "a change of another contract" {
+				c.public(1, &wire.MarkerAddress, first)
+				c.commit(a, b)
+			}
+			c.public(1, &wire.MarkerAddress, second)
+			c.wantUnpaused(contract, unnamed, ab)
+		})
+	}
+}
+
+// C has got a factory of A's, which creates a child. D has the change by which C takes its place in another contract get into that block.
+func TestAnotherArrivalTakesNoPastOfAChild(t *testing.T) {
+	t.Parallel()
+	for _, isSameBlock := range []bool{false, true} {
+		t.Run(fmt.Sprint("same block: ", isSameBlock), func(t *testing.T) {
+			t.Parallel()
+			c := newConsortium(newNetwork(t, "A", "C", "D").upgrade(), 0)
+			c.awaitTagsOnly(c.all()...)
+			a, x := c.nodes["A"], c.nodes["C"]
+			_, factory := c.private(a, 0, nil, creationOf(opcodes(program.New().Create2(box, 7).Bytes())...))
+			_, other := c.private(a, 0, nil, box, "D")
+			c.private(a, 0, nil, box, "C", "D")
+			c.commit(c.all()...)
+			c.change(c.nodes, "A", adding("C", factory))
+			var kept []byte
+			c.delaying(func() {
+				kept = c.keptWithoutMove(replacing("D", "C", other))
+				c.takeAway("D")
+			})
+			params := fmt.Sprintf(`["%v","0x%x"]`, childOf(factory), c.commit(a, x))
+			served := c.portOf(x)("eth_getCode", params).Get("result").Str
+			c.private(a, 0, &factory, nil, "C")
+			if !isSameBlock {
+				c.commit(a, x)
+			}
+			c.public(1, &wire.MarkerAddress, kept)
+			c.commit(a, x)
+			c.until("C has the other contract", c.has(x, other))
 			c.commit(a, x)
 			if atA := c.portOf(a)("eth_getCode", params).Get("result").Str; served != "0x" || atA != served || !x.IsPrivate(childOf(factory)) {
 				t.Fatal("the scene is wrong:", served, atA)

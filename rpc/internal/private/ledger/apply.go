@@ -70,13 +70,14 @@ func (r *blockRun) needsSnapshot(h *statedb.Handover, change statedb.DecidedChan
 // isOvertaken reports whether a contract of a change has gone to another final group. No missing payload can bring it back, so the
 // change must not wait for one: a removed party could pause the contract with a record that it has kept.
 func (r *blockRun) isOvertaken(h *statedb.Handover, change statedb.DecidedChange) (bool, error) {
-	if !wire.Overlaps(change.Own, h.Before) || r.changing.HaveBefore(change.Step(), h.Proposal) {
+	if !wire.Overlaps(change.Own, h.Before) {
 		return false, nil
 	}
 	before := wire.PartiesHash(h.Before)
 	for _, address := range h.Contracts {
 		contract, err := r.State.Account(address)
-		if err != nil || contract != nil && contract.Parties != before && r.Registry.Standing(contract.Parties).IsFinalAfter(r.State.Block) {
+		hasGone := contract != nil && contract.Parties != before && r.Registry.Standing(contract.Parties).IsFinalAfter(r.State.Block)
+		if err != nil || hasGone && !r.changing.mayBringBack(change.Step(), address, h.Before) {
 			return true, err
 		}
 	}
@@ -95,7 +96,7 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 	isOvertaken, overtakenErr := r.isOvertaken(h, change)
 	if err = cmp.Or(snapshotErr, moveErr, overtakenErr, err); err != nil {
 		return err
-	} else if isOvertaken && !needsSnapshot && !needsAnswer && !hasVoted {
+	} else if isOvertaken && !needsSnapshot && !hasVoted {
 		r.State.SetEffect(h.Proposal, h.Address, statedb.Void)
 		return nil
 	}

@@ -40,6 +40,13 @@ func (all waitingChanges) HaveBefore(at wire.Position, p *wire.Proposal) bool {
 	})
 }
 
+// mayBringBack reports whether one of the changes before a position may give a contract to some parties, or leave it with them.
+func (all waitingChanges) mayBringBack(at wire.Position, contract common.Address, parties []string) bool {
+	return slices.ContainsFunc(all, func(change FirstWait) bool {
+		return change.At < at && change.Concerns(parties) && (change.LacksText() || change.Names(contract))
+	})
+}
+
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.
 func (l *Ledger) changeOf(a common.Address, block uint64) (FirstWait, bool) {
 	for _, change := range l.changing {

@@ -111,7 +111,8 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 	if err = cmp.Or(err, handoverErr, arrivalErr); err != nil {
 		return err
 	} else if arrived != nil && handedOver == first && slices.ContainsFunc(a.Registry.StepsIn(first), func(d *wire.Decided) bool {
-		return wire.PartiesHash(d.Motion.Flagged(wire.FlagAfter)) == arrived.Parties && !wire.Overlaps(d.Own, d.Motion.Flagged(wire.FlagBefore))
+		isLost := a.Extensions[d.Content().Proposal] == nil
+		return isLost && wire.PartiesHash(d.Motion.Flagged(wire.FlagAfter)) == arrived.Parties && !wire.Overlaps(d.Own, d.Motion.Flagged(wire.FlagBefore))
 	}) {
 		return errJoined
 	}
