@@ -96,7 +96,7 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 	isOvertaken, overtakenErr := r.isOvertaken(h, change)
 	if err = cmp.Or(snapshotErr, moveErr, overtakenErr, err); err != nil {
 		return err
-	} else if isOvertaken && !needsSnapshot && !hasVoted {
+	} else if isOvertaken && (!needsSnapshot || change.Handover == nil || change.Handover.Content().Digest == common.Hash{}) {
 		r.State.SetEffect(h.Proposal, h.Address, statedb.Void)
 		return nil
 	}

@@ -117,7 +117,7 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 		return errJoined
 	}
 	for address, p := range a.Extensions {
-		if err != nil || !p.Names(contract) {
+		if err != nil || !p.Names(contract) || arrived != nil && wire.PartiesHash(p.After()) != arrived.Parties {
 			continue
 		}
 		outcome, changed, failure := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.SlotKey, address[:], statedb.OutcomeSlot[:]), first)
