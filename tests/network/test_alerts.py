@@ -60,6 +60,9 @@ def shared_contract(bank, insurer) -> str:
 
 def own_clock_is_wrong(bank, insurer, monitor) -> None:
     (program,) = supervisors_of(insurer.path)
+    # The node has just started, and goes by its own clock until it has learnt the network's time from a few blocks.
+    first = int(insurer.ask(2, "eth_blockNumber"), 16)
+    eventually(lambda: int(insurer.ask(2, "eth_blockNumber"), 16) >= first + 3, "three blocks", pause=0.5)
     with monitor.raises("QuorumkitClockOff"):
         shift_clock(program.pid, -120)
     # A node judges proposals by its own clock only after a start. It always accepts a time one second after the
