@@ -24,15 +24,23 @@ func beforeCheckpoint(t *testing.T) (c *consortium, contract common.Address, fin
 	c.until("the group is open", func() bool { return a.Ledger.Registry.Standing(wire.PartiesHash(ab)).IsOpen() })
 	c.commit(c.all()...)
 	return c, contract, func() {
-		for _, party := range ab {
-			c.stops[party]() // so that no attempt at a checkpoint for an earlier block goes on
-		}
-		c.deliver("A", "B")
-		for _, party := range ab {
-			c.edit(party, func(m *fakeManager) { m.withheld = nil })
-			c.startWith(party, c.stores[party])
-		}
+		c.restartWithAllPayloads()
 		c.untilFinal(c.nodes["A"], c.nodes["B"])
+	}
+}
+
+// restartWithAllPayloads ends the delay of beforeCheckpoint. The restart ends any attempt at a checkpoint for an earlier block.
+func (c *consortium) restartWithAllPayloads() {
+	for _, party := range ab {
+		c.stops[party]()
+	}
+	if c.nodes["A"].Ledger.Registry.Standing(wire.PartiesHash(ab)).IsFinal() {
+		c.Fatal("the scene is wrong, as the group is final already")
+	}
+	c.deliver("A", "B")
+	for _, party := range ab {
+		c.edit(party, func(m *fakeManager) { m.withheld = nil })
+		c.startWith(party, c.stores[party])
 	}
 }
 

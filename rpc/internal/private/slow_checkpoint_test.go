@@ -40,17 +40,7 @@ func (c *consortium) offerByOutsider(p *wire.Proposal, version int) (d *Node, de
 func (c *consortium) whileCheckpointIsInPool(meanwhile func()) {
 	var record []byte
 	c.delaying(func() {
-		for _, party := range ab {
-			c.stops[party]()
-		}
-		if c.nodes["A"].Ledger.Registry.Standing(wire.PartiesHash(ab)).IsFinal() {
-			c.Fatal("the scene is wrong, as the group is final already")
-		}
-		c.deliver("A", "B")
-		for _, party := range ab {
-			c.edit(party, func(m *fakeManager) { m.withheld = nil })
-			c.startWith(party, c.stores[party])
-		}
+		c.restartWithAllPayloads()
 		head := c.commit(c.all()...) - 1
 		record = c.delayedRecord(c.nodes["A"], func(d *wire.Decision) bool { return d.Kind == wire.Checkpoint && d.Block >= head })
 		meanwhile()

@@ -102,7 +102,7 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 			promised.Served = cast.Served
 		} else if hasServed {
 			promised.Served = vote.Span.First
-		} else if at := wire.PositionOf(k.Registry.Standing(group).Cutoff, wire.LastStep); at.Block() > 0 && vote.Span.First <= at && at <= vote.Span.Last {
+		} else if at := wire.PositionOf(k.Registry.Standing(group).Cutoff, wire.LastStep); at.Block() > 0 && vote.Span.Has(at) {
 			promised.Served = at // the journal has only the results after a checkpoint, which rest on its state
 		}
 		if before := cast.Promised; before != (statedb.Reach{}) {

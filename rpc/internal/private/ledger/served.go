@@ -47,7 +47,6 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 	for _, group := range slices.SortedFunc(maps.Keys(results), common.Hash.Cmp) {
 		before, now := served[group], results[group]
 		now.Group, now.WrittenAt = group, max(block, x.Head.Number)
-		both := now.With(before)
 		switch {
 		case !wasServed || slices.Contains(acknowledged, group):
 		case !before.AgreesWith(now):
@@ -55,10 +54,13 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 				return err
 			}
 			now, now.Group = before, group
-		case !before.IsOpen || now.IsOpen && len(both.Results) == len(before.Results) && slices.Equal(both.OnlyFor, before.OnlyFor): // nothing is new
+		case !before.IsOpen:
 			now, now.Group = before, group
 		default:
-			now = both
+			now = now.With(before)
+			if now.IsOpen && len(now.Results) == len(before.Results) && slices.Equal(now.OnlyFor, before.OnlyFor) { // nothing is new
+				now, now.Group = before, group
+			}
 		}
 		entry.Groups = append(entry.Groups, now)
 	}

@@ -95,9 +95,12 @@ func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (
 	if refusal, err := r.checkVersion(t, p); refusal != nil || err != nil {
 		return refusal, err
 	}
-	isProtected, protectedErr := r.State.registry.IsProtected(r.State, address)
+	var isProtected bool
+	var protectedErr error
 	if p.IsTagged {
 		isProtected, protectedErr = r.State.registry.IsKeptFrom(r.State, address, wire.PartiesHash(t.Parties))
+	} else {
+		isProtected, protectedErr = r.State.registry.IsProtected(r.State, address)
 	}
 	isInvented, inventedErr := r.State.IsInvented(address, &t.Transaction)
 	if err := errors.Join(protectedErr, inventedErr); isProtected && !(isInvented && p.IsTagged) || err != nil {
