@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import socket
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextvars import ContextVar
 
 from quorumkit.errors import PortError
@@ -24,8 +24,8 @@ _APART = "+"
 """Suffix for the second block of ports: for nodes that did not fit after the first block."""
 
 
-_claims: ContextVar[dict[int | str, socket.socket] | None] = ContextVar("claims", default=None)
-"""Claims of this process by port, inside `claimed_ports`."""
+_claims: ContextVar[dict[int | str, socket.socket | None] | None] = ContextVar("claims", default=None)
+"""Claims of this process by port, inside `claimed_ports`. None means that another process was first."""
 _CLAIM = "\0quorumkit-port-{}"
 
 
@@ -40,13 +40,13 @@ def claimed_ports() -> Iterator[None]:
     if _claims.get() is not None:  # an outer block keeps them
         yield
         return
-    claims: dict[int | str, socket.socket] = {}
+    claims: dict[int | str, socket.socket | None] = {}
     token = _claims.set(claims)
     try:
         yield
     finally:
         _claims.reset(token)
-        for claim in claims.values():
+        for claim in filter(None, claims.values()):
             claim.close()
 
 
@@ -63,14 +63,13 @@ def _claim(port: int | str) -> socket.socket | None:
     return claim
 
 
-def _claim_all(ports: Iterable[int | str]) -> bool:
+def _claim_all(ports: Collection[int | str]) -> bool:
     """Claims ports inside `claimed_ports`; does nothing elsewhere. Returns False if another process has claimed one."""
     claims = _claims.get()
     if claims is None:
         return True
-    new = {port: _claim(port) for port in ports if port not in claims}
-    claims |= {port: claim for port, claim in new.items() if claim is not None}
-    return None not in new.values()
+    claims |= {port: _claim(port) for port in ports if port not in claims}
+    return all(claims[port] for port in ports)
 
 
 def _is_claimed(port: int) -> bool:
@@ -87,7 +86,8 @@ def _is_claimed(port: int) -> bool:
 
 def port_is_free(port: int) -> bool:
     """Returns whether a server could listen on the port now, and no other network is about to."""
-    return can_listen(LOOPBACK, port) and (port in (_claims.get() or {}) or not _is_claimed(port))
+    claims = _claims.get() or {}
+    return can_listen(LOOPBACK, port) and (claims[port] is not None if port in claims else not _is_claimed(port))
 
 
 def first_free_port(host: str, first: int, *, without: Collection[int]) -> int:
@@ -181,9 +181,9 @@ def choose_each(
     reservations.mine.ports.pop(kind + _APART, None)
     if apart := ports[in_a_row:]:
         reservations.mine.ports[kind + _APART] = range(min(apart), max(apart) + 1)
-    if _claim_all(port for port in ports if port not in running):
+    if _claim_all([port for ordinal, port in enumerate(ports, start=1) if ordinal not in gone and port not in running]):
         return ports
-    # Another process has claimed a port since it was found to be free.
+    # Another process has claimed a port since it was found to be free. The next choice counts it as taken.
     return choose_each(reservations, kind, requested, total, held=held, running=running, fixed=fixed, gone=gone)
 
 

@@ -217,6 +217,26 @@ def grown(directory: Path, held: list[int], total: int, **options: Any) -> list[
         return choose_each(register, "rpc", options.pop("asked", None), total, held=held, **options)
 
 
+@pytest.mark.parametrize("fixed", [False, True])
+def test_removed_nodes_port_may_be_claimed_by_another_network(fixed: bool, tmp_path: Path) -> None:
+    held = grown(network(tmp_path), [], 3)
+    with claimed_ports():
+        assert ports._claim_all([held[1]])
+
+        def start() -> list[int]:
+            with claimed_ports():
+                return grown(tmp_path / "bank", held, 3, gone=[2], fixed=fixed)
+
+        assert contextvars.Context().run(start) == held  # as in another process
+
+
+def test_half_made_claim_of_another_process_is_avoided(tmp_path: Path, first_ports: dict[str, int]) -> None:
+    """The other process has bound its claim, and the system has paused it before it listens."""
+    with socket.socket(socket.AF_UNIX) as claim, claimed_ports():
+        claim.bind(ports._CLAIM.format(first_ports["rpc"]))
+        assert first_ports["rpc"] not in grown(network(tmp_path), [], 3)
+
+
 def test_added_nodes_get_the_next_ports(tmp_path: Path) -> None:
     directory = network(tmp_path)
     held = grown(directory, [], 3)
