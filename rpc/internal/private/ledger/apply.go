@@ -76,7 +76,8 @@ func (r *blockRun) isOvertaken(h *statedb.Handover, change statedb.DecidedChange
 	before := wire.PartiesHash(h.Before)
 	for _, address := range h.Contracts {
 		contract, err := r.State.Account(address)
-		hasGone := contract != nil && contract.Parties != before && r.Registry.Standing(contract.Parties).IsFinalAfter(r.State.Block)
+		hasGone := contract != nil && contract.Parties != before && r.Registry.Standing(contract.Parties).IsFinalAfter(r.State.Block) &&
+			!r.awaitsCheckpoint(contract.Parties, r.held[contract.Parties])
 		if err != nil || hasGone && !r.changing.mayBringBack(change.Step(), address, h.Before) {
 			return true, err
 		}

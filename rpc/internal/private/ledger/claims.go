@@ -37,7 +37,7 @@ func (i inspection) MayBringElsewhere(origin common.Hash, parties []string) bool
 // CheckCheckpoints fails while a checkpoint that has not run may give its group an origin's chain id, which no other must get meanwhile.
 func (i inspection) CheckCheckpoints(origin common.Hash) error {
 	for group, h := range i.Holds {
-		if g := i.of.Registry.Standing(group); !h.HoldsPast && (!g.IsFinal() || h.At.Block() > g.Cutoff) {
+		if !i.of.awaitsCheckpoint(group, h) {
 			continue
 		}
 		if fixed, err := i.of.Store.ListedOrigin(group); err != nil || fixed == (common.Hash{}) || i.of.Registry.IsSameChain(fixed, origin) {

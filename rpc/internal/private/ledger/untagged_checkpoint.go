@@ -72,6 +72,13 @@ func (l *Ledger) SnapshotOfGroup(parties []string, block uint64) (s *statedb.Sna
 	return s, err
 }
 
+// awaitsCheckpoint reports whether a final group is held before its checkpoint has run. Its contracts are then not those that its
+// parties have signed, and may long have gone to other groups.
+func (l *Ledger) awaitsCheckpoint(group common.Hash, h FirstWait) bool {
+	g := l.Registry.Standing(group)
+	return h.HoldsPast || h.At != 0 && g.IsFinal() && h.At.Block() <= g.Cutoff
+}
+
 // runCheckpoint gives a group the state that its parties have signed.
 func (r *blockRun) runCheckpoint(d *wire.Decided) error {
 	group := wire.PartiesHash(d.Motion.Parties)
@@ -94,22 +101,26 @@ func (r *blockRun) runCheckpoint(d *wire.Decided) error {
 	if mayRun, _, err := r.admit(step); !mayRun {
 		return err
 	}
-	present, err := r.contractsOf(r.State, d.Motion.Parties)
-	if err != nil {
-		return err
-	}
-	if err := r.State.Erase(slices.DeleteFunc(present, received.Names)...); err != nil {
-		return err
-	}
 	// With a forged offer, a member can get an address into the checkpoints of two groups. The one that became final first keeps it.
 	for _, address := range received.Takeover.Contracts {
 		if found, err := r.State.Account(address); err != nil {
 			return err
 		} else if found == nil {
 			continue
-		} else if holder := r.Registry.Standing(found.Parties); holder.IsFinalAfter(d.At.Block()-1) && holder.Cutoff <= r.block.Number() {
-			received.Drop(address)
+		} else if holder := r.Registry.Standing(found.Parties); !holder.IsFinalAfter(d.At.Block()-1) || holder.Cutoff > r.block.Number() {
+			continue
+		} else if r.awaitsCheckpoint(found.Parties, r.held[found.Parties]) {
+			step.Cause = statedb.CauseGroup
+			return r.wait(step)
 		}
+		received.Drop(address)
+	}
+	present, err := r.contractsOf(r.State, d.Motion.Parties)
+	if err != nil {
+		return err
+	}
+	if err := r.State.Erase(slices.DeleteFunc(present, received.Names)...); err != nil {
+		return err
 	}
 	if err := received.ReplaceContracts(r.State, received.Contracts); err != nil {
 		return err
