@@ -30,6 +30,7 @@ from quorumkit.operations.governance.voting import Decision, short
 from quorumkit.operations.lifecycle.create import write_network
 from quorumkit.operations.membership.hand_over import Succession, hand_over, party_decisions
 from quorumkit.operations.membership.identity_approval import approve_identity
+from quorumkit.operations.privacy.private import call_party
 from quorumkit.operations.privacy.private_contracts import (
     Page,
     can_change_parties,
@@ -132,6 +133,7 @@ async def check_rotation(
     if key == "account":
         notify(f"contracts that know {label}'s old address, such as its owner, do not follow; its keystore is kept")
     if key == "tm":
+        await _check_no_handover(nodes, name, stolen=stolen, notify=notify)
         await _announce_contracts(nodes, name, notify)
     if nodes.member(name).identity.account.lower() in overview.chain.addresses:
         _check_seat(nodes, overview, name, key, stolen=stolen, notify=notify)
@@ -202,6 +204,19 @@ def _check_seat(
 def _needs_approval(nodes: OpenNetwork, key: KeyKind, *, stolen: bool) -> bool:
     """Returns whether the node is refused until the other validators have signed for its new key."""
     return key == "node" and stolen and nodes.spec.identities == "exchanged"
+
+
+async def _check_no_handover(nodes: OpenNetwork, name: str, *, stolen: bool, notify: Notify) -> None:
+    """Raises NodeError while contracts are on their way to the present TM key, unless that key is stolen. Nobody hands
+    them to a former key, so they would stay paused on this node."""
+    async with nodes_of(nodes, name) as clients:
+        status = await call_party(clients, name, "quorumkit_privateStatus")
+    for hold in status.get("held") or ():
+        if hold["cause"] == "state":
+            text = f"{nodes.label(name)} cannot get these contracts once it has a new key: {hold['text']}"
+            if not stolen:
+                raise NodeError(text, hint="repeat the command when `quorumkit private list` shows them as active")
+            notify(text)
 
 
 async def _announce_contracts(nodes: OpenNetwork, name: str, notify: Notify) -> None:
