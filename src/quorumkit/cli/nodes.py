@@ -131,7 +131,7 @@ def repair(name: str, stores: tuple[StoreName, ...], directory: NetworkDirectory
     if not as_json:
         _confirm(_why_blocks_stop(network, [name]), yes=yes)
     with ProgressLine(quiet=as_json) as progress:
-        kept = asyncio.run(repair_node(network, name, stores, progress))
+        kept = asyncio.run(repair_node(network, name, stores, progress, warn))
     if as_json:
         print_json({"node": name, "stores": stores, "kept": kept})
     else:

@@ -58,3 +58,9 @@ async def test_refusal_is_passed_on(platform, code, kind, words):
     platform.answers["node_repair"].side_effect = refusal("no peer has the chain", code)
     with pytest.raises(kind, match=words):
         await repair_chain(platform)
+
+
+async def test_repair_names_a_group_that_it_has_paused(platform):
+    platform.problems["node2"], said = [Problem("group_held", "the group is paused", "see `quorumkit votes`")], []
+    await repair.repair_node(platform.open(), "node2", ["private-state"], silent, said.append)
+    assert said == ["node2: the group is paused; see `quorumkit votes`"]
