@@ -31,7 +31,10 @@ async def connect_back(nodes: Nodes) -> str | None:
     try:
         if all(member.own or member.denied for member in nodes.members):
             return None
-        tried = await nodes.at(nodes.plan.nodes[0].name).ask("node_connect_back")
+        node = nodes.at(nodes.plan.nodes[0].name)
+        if not await node.ask("node_has_exchange"):
+            return "nodes whose keys were made in one directory do not try each other's ports"
+        tried = await node.ask("node_connect_back")
     except QuorumkitError as error:
         return error.message
     return None if tried else "no other member has tried them, as none answers, or all run an earlier release"
