@@ -318,3 +318,43 @@ func TestLogsUpToLatestHaveWholeBlocks(t *testing.T) {
 		t.Errorf("block %d had the logs %s, and has %s", last, early.Get("result.#.logIndex").Raw, later.Get("result.#.logIndex").Raw)
 	}
 }
+
+// The others restore the network. A keeps its private state, and its chain is repaired, so it has no file restored-at. The new chain
+// grows to the height that A had before.
+func TestReplacedChainOfTheSameHeightIsNoticed(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	c.set(a, 0, contract, 1, 11, "B")
+	saved := c.commit(c.all()...)
+	c.commit(c.all()...)
+	c.commit(c.all()...)
+	c.set(a, 0, contract, 2, 5, "B") // is lost with the chain
+	height := c.commit(c.all()...)
+	store := c.stores["A"]
+	c.takeAway("A")
+	delete(c.stores, "A")
+	c.goBack(saved)
+	c.startWith("A", store)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.commit(b)
+	c.set(b, 1, contract, 1, 22, "A")
+	failing, _ := c.private(b, 1, nil, []byte{0xfe}, "A")
+	block := c.commit(b)
+	if c.commit(b) != height {
+		t.Fatal("the scene is wrong")
+	}
+	c.wait(a, height)
+	first := c.statusAt(c.portOf(a), failing)
+	value, err := a.servedStorage(contract, common.Hash{31: 1}, block)
+	ofB := c.statusAt(c.portOf(b), failing)
+	c.commit(a, b)
+	later := c.statusAt(c.portOf(a), failing)
+	if first != "" && first != later {
+		t.Errorf("on the new chain, A serves status %s and then %s, and B %s; incidents: %v", first, later, ofB, a.Status().Incidents)
+	}
+	if now, _ := a.servedStorage(contract, common.Hash{31: 1}, block); err == nil && now != value {
+		t.Errorf("at block %d of the new chain, A serves %v and then %v", block, value.Big(), now.Big())
+	}
+}

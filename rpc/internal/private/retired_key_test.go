@@ -2,6 +2,7 @@ package private
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -211,5 +212,37 @@ func TestFormerKeysGroupTakesNoHashInARebuild(t *testing.T) {
 			}
 			c.wantNoAlarm(n)
 		})
+	}
+}
+
+// C gets the new key N. Its node is restored from a backup from before that, follows the chain with the old key, and then gets N back.
+func TestBlocksThatRanWithAnOutdatedKeyRunAgain(t *testing.T) {
+	t.Parallel()
+	c := beforeNextKey(t)
+	a := c.nodes["A"]
+	c.private(a, 0, nil, box, "C")
+	c.commit(c.all()...)
+	c.backUp("C")
+	c.takeAway("C")
+	c.retireC()
+	_, contract := c.private(a, 0, nil, box, "N")
+	c.commit(c.all()...)
+	c.takeAway("N")
+	payloads := maps.Clone(c.managers["N"].payloads)
+	c.commit(c.restore("C"))
+	c.takeAway("C")
+	c.edit("N", func(m *fakeManager) { m.payloads = payloads })
+	c.startWith("N", c.stores["C"])
+	x := c.nodes["N"]
+	c.commit(c.all()...)
+	if !x.Ledger.Registry.Standing(wire.PartiesHash([]string{"A", "N"})).IsFinal() {
+		t.Error("N does not know its group")
+	}
+	c.set(a, 0, contract, 1, 11, "N")
+	failing, _ := c.private(a, 0, nil, []byte{0xfe}, "N")
+	block := c.commit(c.all()...)
+	if own, other := c.statusAt(c.portOf(x), failing), c.statusAt(c.portOf(a), failing); own != "" && own != other {
+		t.Errorf("N serves status %s, and A %s; N's gate for the contract: %v; incidents: %v", own, other,
+			x.Judge(block, ledger.Scope{Addresses: []common.Address{contract}}), x.Status().Incidents)
 	}
 }

@@ -1,12 +1,14 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rpc"
 
@@ -117,6 +119,9 @@ func (x *Executor) Connect(ctx context.Context) error {
 	if err = x.undoAfterBackup(ctx); err != nil {
 		return err
 	}
+	if err = x.undoForUnheldKeys(ctx); err != nil {
+		return err
+	}
 	filled, err := filler.LastOf(ctx, x.geth.CallContext)
 	if err != nil {
 		return fmt.Errorf("geth: %w", err)
@@ -151,6 +156,11 @@ func (x *Executor) Advance(ctx context.Context) error {
 	present, err := x.Chain.Height(ctx)
 	if err != nil {
 		return fmt.Errorf("geth: %w", err)
+	}
+	if isReplaced, err := x.isHeadReplaced(ctx, present); err != nil {
+		return fmt.Errorf("geth: %w", err)
+	} else if isReplaced {
+		return x.leaveFork(ctx, present)
 	}
 	x.lock.Lock()
 	x.present = present
@@ -190,6 +200,20 @@ func (x *Executor) Advance(ctx context.Context) error {
 		x.Agreement.blockRan(nil)
 	}
 	return nil
+}
+
+// isHeadReplaced reports whether geth has come back to the head's height on another chain. The gate opens at that height, and the next
+// block, which would show the fork, may be far off.
+func (x *Executor) isHeadReplaced(ctx context.Context, present uint64) (bool, error) {
+	at := x.Head
+	if at.Number == x.lastServed.Number {
+		at.Hash = cmp.Or(at.Hash, x.lastServed.Hash)
+	}
+	if at.Number <= x.present || at.Number > present || at.Hash == (common.Hash{}) {
+		return false, nil
+	}
+	header, err := evm.HeaderAt(ctx, x.geth, at.Number)
+	return err == nil && header.Hash() != at.Hash, err
 }
 
 // fetched holds blocks in order, or an error.

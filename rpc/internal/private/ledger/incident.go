@@ -18,6 +18,7 @@ const (
 	IncidentRewritten = "rewritten" // results that this node could have served have changed
 	IncidentDiffers   = "differs"   // the guard has stopped a final group; see served.go
 	IncidentLeftOut   = "left_out"  // a new contract lacks a party that all contracts should have
+	IncidentLost      = "lost"      // a party waits for a payload that this node has run, and has lost since
 )
 
 // note stores an incident. Only the first of each kind and sender is kept, so that no party can fill the list. The log has all.
@@ -53,6 +54,34 @@ func (x *Executor) noteRetiredSignature(d *wire.Decided) error {
 		"nodes of %s, whose results may differ from block %d on: have this node removed from their contracts, and added again",
 		d.Transaction, x.Manager.ListNames(d.Motion.Parties), d.At.Block())
 	return x.note(statedb.Incident{Kind: IncidentRewritten, Block: d.At.Block(), Transaction: d.Transaction, Sender: d.Own[0], Text: text})
+}
+
+// noteLostPayload reports another party's vote to void a transaction whose results this node has, and whose payload it has lost. The
+// node is not paused, so nothing else would show that the others wait for it.
+func (x *Executor) noteLostPayload(ctx context.Context, d *wire.Decided) error {
+	first := d.Content().Span.First
+	if d.Content().Kind != wire.VoidVote || d.IsOwn() || first == 0 || first.Block() > x.Head.Number {
+		return nil
+	}
+	var ran statedb.StoredBlock
+	_, err := x.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(first.Block())), &ran)
+	if err != nil || !slices.ContainsFunc(ran.Receipts, func(r *wire.Receipt) bool {
+		return wire.PositionOf(first.Block(), int(r.Index)) == first && r.Group == wire.PartiesHash(d.Motion.Parties) && !IsRejected(r)
+	}) {
+		return err
+	}
+	blocks, err := x.Chain.Fetch(ctx, []uint64{first.Block()})
+	if err != nil {
+		return err
+	}
+	for _, c := range blocks[0].Candidates {
+		if c.At == first && c.Payload == nil {
+			text := fmt.Sprintf("this node has run the private transaction %v, and has lost its payload; the group of %s is paused "+
+				"on another node, which has voted to void it", c.Tx.Hash(), x.Manager.ListNames(d.Motion.Parties))
+			return x.note(statedb.Incident{Kind: IncidentLost, Block: first.Block(), Transaction: c.Tx.Hash(), Text: text})
+		}
+	}
+	return nil
 }
 
 // noteLeftOut reports new contracts of other members that lack a party of always_for. Each member applies that setting itself.

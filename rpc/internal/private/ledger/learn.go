@@ -23,6 +23,8 @@ func (x *Executor) learn(ctx context.Context, b *statedb.Fetched) error {
 			return err
 		} else if !isAdmitted {
 			continue
+		} else if err := x.noteLostPayload(ctx, d); err != nil {
+			return err
 		}
 		x.resumeFrom = 1
 		if kind := d.Content().Kind; kind == wire.Acceptance || kind == wire.Objection {
@@ -197,6 +199,9 @@ func (x *Executor) forgetDecisions(after uint64) error {
 // admit checks a record whole. Verifying it takes time for each party that it names, so that comes last.
 func (x *Executor) admit(ctx context.Context, d *wire.Decided) (bool, error) {
 	trusted, hasEffect := x.Registry.WouldCount(d)
+	if err := x.noteUnheldKeys(ctx, d); err != nil {
+		return false, err
+	}
 	isIgnored := !hasEffect && d.At.Block() > x.lastServed.Number && x.Registry.CountsOnlyElsewhere(d)
 	if !isIgnored && (!hasEffect || trusted.IsNotice() && !x.mayConcernContracts(d)) {
 		return false, nil

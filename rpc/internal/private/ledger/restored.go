@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
@@ -68,6 +69,37 @@ func (x *Executor) leaveChainAfter(ctx context.Context, last common.Hash) error 
 		return err
 	}
 	return x.undoAfterBackup(ctx)
+}
+
+// noteUnheldKeys stores the keys that have replaced this node's present one, if it lacks them. It was then restored from before a
+// rotation, and cannot read the records for those keys.
+func (x *Executor) noteUnheldKeys(ctx context.Context, d *wire.Decided) error {
+	unheld := wire.Without(d.Motion.Parties, d.Own...)
+	if d.Content().Kind != wire.Retirement || len(unheld) == 0 || !d.IsOwn() || x.Registry.AreRetired(d.Own) {
+		return nil
+	} else if verified, err := x.Manager.OpenRecord(ctx, d.Record); verified == nil {
+		return err
+	}
+	return statedb.Save(x.Store.Db, statedb.Key(statedb.UnheldKey), unheld, pebble.Sync)
+}
+
+// undoForUnheldKeys has the node read the whole chain again, once it has got one of those keys back.
+func (x *Executor) undoForUnheldKeys(ctx context.Context) error {
+	var unheld []string
+	if isNoted, err := x.Store.Load(statedb.Key(statedb.UnheldKey), &unheld); !isNoted || err != nil {
+		return err
+	} else if identity, err := x.Manager.Identity(ctx); err != nil || !wire.Overlaps(unheld, identity.Keys) {
+		return err
+	}
+	changed, err := x.undo(0, true)
+	if err != nil {
+		return err
+	}
+	x.Agreement.undone(0, changed)
+	if err := x.forgetDecisions(0); err != nil {
+		return evm.Fatal{Cause: err} // the registry may differ from the store
+	}
+	return x.Store.Db.Delete(statedb.Key(statedb.UnheldKey), pebble.Sync)
 }
 
 // promiseLostVotes takes the node to have voted on all that holds it. It may have done so on the lost chain, with the hash of a block

@@ -45,6 +45,7 @@ const (
 	ServedKey        = 'V' // see noteServed
 	CheckedKey       = 'G' // last block whose results agree with the journal
 	AlwaysKey        = 'W' // see loadAlwaysSince
+	UnheldKey        = 'K' // see noteUnheldKeys
 	FormatKey        = 'F'
 	HeadKey          = 'H'
 	ArrivalKey       = 'A' // cursor of the transaction manager's arrivals
