@@ -12,6 +12,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // writeToLose has A set slot 1 to 11. The result has some parties lose that payload, and rebuild their state.
@@ -175,5 +176,41 @@ func TestVoidInAnotherGroupUndoesNoHandover(t *testing.T) {
 	c.commit(a)
 	if a.Backlog().Rewinds != before {
 		t.Error("A has run blocks again")
+	}
+}
+
+// Both parties lose two payloads, and only B loses its results too.
+func TestPartyThatKeepsTheResultsOfALostPayloadIsToldOfTheVote(t *testing.T) {
+	t.Parallel()
+	for name, isLostOnA := range map[string]bool{"A lacks it": true, "A has it": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c, a := tagsOnlyPair(t)
+			_, contract := c.private(a, 0, nil, box, "B")
+			c.commit(c.all()...)
+			kept := map[string]map[string]*tm.Payload{}
+			for _, party := range ab {
+				c.edit(party, func(m *fakeManager) { kept[party] = maps.Clone(m.payloads) })
+			}
+			first, second := c.set(a, 0, contract, 1, 11, "B"), c.set(a, 0, contract, 1, 12, "B")
+			c.commit(c.all()...)
+			c.edit("B", func(m *fakeManager) { m.payloads = kept["B"] })
+			if isLostOnA {
+				c.edit("A", func(m *fakeManager) { m.payloads = kept["A"] })
+			}
+			b := c.rebuild("B")
+			c.commit(a, b)
+			hold := b.Status().Held[0]
+			if hold.Transaction != first || !slices.Equal(hold.Further, []common.Hash{second}) {
+				t.Errorf("the vote names %v and %v", hold.Transaction, hold.Further)
+			}
+			if _, err := b.Void(t.Context(), hold.ID, true); err != nil {
+				t.Fatal(err)
+			}
+			c.until("B has voted", func() bool { c.commit(a, b); return b.Status().Held[0].HasApproved })
+			if found := a.Status().Incidents; isLostOnA != (len(found) == 1 && found[0].Kind == ledger.IncidentLost) {
+				t.Error("A reports", found)
+			}
+		})
 	}
 }

@@ -94,6 +94,12 @@ OF_THE_NODE: Mapping[str, Kind] = {
         is_confidential=True,
         checklist="private",
     ),
+    "payload_lost": Kind(
+        "it has lost the payload of a private transaction that it has run, and another party waits for it",
+        invariant="private",
+        is_confidential=True,
+        checklist="private",
+    ),
     "party_left_out": Kind(
         "another member has created a private contract without a party of `always_for`",
         invariant="private",

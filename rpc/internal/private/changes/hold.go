@@ -23,8 +23,9 @@ type Hold struct {
 	Since       int64          `json:"since"`
 	Cause       string         `json:"cause"`
 	Text        string         `json:"text"`
-	Count       int            `json:"count"`       // of the transactions that the vote would void
-	OtherGroups int            `json:"otherGroups"` // that the vote is cast in too, as they have the same party that is no member
+	Count       int            `json:"count"`             // of the transactions that the vote would void
+	Further     []common.Hash  `json:"further,omitempty"` // the next of those transactions, up to maxFurther
+	OtherGroups int            `json:"otherGroups"`       // that the vote is cast in too, as they have the same party that is no member
 	CanVoid     bool           `json:"canVoid"`
 	Approved    []string       `json:"approved"`
 	Missing     []string       `json:"missing"`
@@ -59,6 +60,7 @@ func (k *Keeper) DescribeHolds() []Hold {
 			described.ID, described.Count, described.CanVoid = offer.ID, offer.Count, offer.first.Cause != statedb.CauseVote
 			described.Approved, described.Missing = wire.OrEmpty(approvers), wire.Without(offer.Voters(), approvers...)
 			described.HasApproved, described.OtherGroups = k.hasApproved(offer), len(offer.castWith(offers))-1
+			described.Further = offer.further
 			for _, party := range wire.Without(offer.absent, own...) {
 				if identity.IsReplaced(party) {
 					described.NotAsked = append(described.NotAsked, identity.PresentKey(party))

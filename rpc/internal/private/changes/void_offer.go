@@ -14,15 +14,19 @@ import (
 // maxVoided is the number of transactions that one vote covers, unless it is wide.
 const maxVoided = 10_000
 
+// maxFurther is the number of transactions after the first that an offer names.
+const maxFurther = 10
+
 // A voidOffer is the vote that would end a group's hold.
 type voidOffer struct {
 	*wire.Motion
-	ID     common.Hash
-	Count  int
-	IsWide bool
-	first  statedb.Waiting
-	absent []string // the parties that are no members now
-	joins  bool     // a vote that has ended for the other parties
+	ID      common.Hash
+	Count   int
+	IsWide  bool
+	first   statedb.Waiting
+	further []common.Hash // the transactions of the next steps that the vote names
+	absent  []string      // the parties that are no members now
+	joins   bool          // a vote that has ended for the other parties
 }
 
 // offers returns the offers of all groups that have one.
@@ -57,7 +61,12 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	offer.Decision.SetAnchor(wire.Anchor{1}) // PublishAlone sets the true one
 	subject := offer.Decision.Subject()
 	offer.ID, offer.absent = crypto.Keccak256Hash(group[:], subject.First.Bytes(), subject.Last.Bytes()), absent
-	return offer, nil
+	return offer, k.Store.EachWaiting(group, func(w statedb.Waiting) bool {
+		if span := offer.Decision.Span; span.First < w.At && w.At <= span.Last && (!offer.IsWide || w.At.IsTransaction()) {
+			offer.further = append(offer.further, w.Transaction)
+		}
+		return w.At < offer.Decision.Span.Last && len(offer.further) < maxFurther
+	})
 }
 
 // narrowOffer returns the vote about a group's first run of steps that lack something.

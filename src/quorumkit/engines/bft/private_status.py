@@ -30,6 +30,10 @@ _RECOVERY_POLL = 0.25  # seconds
 _MAX_LISTED = 5  # problems of one kind; a node may have a thousand groups
 _AWAITS_PAYLOAD = "any party that has the payload supplies it when it runs. If none does, see `quorumkit votes`"
 _AWAITS_STATE = "the parties of the change must be up together. If one never takes part, the others have to deny it"
+_LOST = (
+    "look for it in the parties' backups. If none has it, run `quorumkit node repair NODE private-state`, which drops "
+    "its results, and then see `quorumkit votes`"
+)
 OPENING = "opening its private state"
 
 
@@ -80,9 +84,12 @@ def group_problems(status: Mapping[str, Any], *, now: float) -> Iterator[Problem
     for each, text in zip(held, _first([each["text"] for each in held]), strict=False):
         yield Problem("group_held", text, _AWAITS_STATE if each.get("cause") == "state" else _AWAITS_PAYLOAD)
     for each in status.get("incidents") or ():
-        remedy = f"settle it with the other parties, then run `quorumkit private acknowledge {each['id'][2:14]}`"
+        command = f"`quorumkit private acknowledge {each['id'][2:14]}`"
+        remedy = f"settle it with the other parties, then run {command}"
         if each["kind"] == "left_out":
             yield Problem("party_left_out", each["text"], remedy)
+        elif each["kind"] == "lost":
+            yield Problem("payload_lost", each["text"], f"{_LOST}. If it turns up, run {command}")
         else:
             yield Problem("results_rewritten", each["text"], remedy)
     disputes = status.get("disputes") or []

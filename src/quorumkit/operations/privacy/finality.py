@@ -43,6 +43,8 @@ class VoidMotion(Motion):
             f"{listed(self._parties)} goes on; if a payload was lost after it had run, results from block "
             f"{hold['block']} on change, so approve only if no party can return with the payload"
         )
+        if further := hold.get("further"):
+            subject += f"; it also voids {', '.join(further)}{' and others' * (len(further) < hold['count'] - 1)}"
         if others := hold.get("otherGroups"):
             subject += f"; the vote is also cast in {others} more group{'s' * (others > 1)} with a party that has left"
         for party in parties_with(known, hold.get("notAsked", ())):

@@ -26,7 +26,7 @@ async def test_vote_passes_only_if_the_transaction_was_voided(tmp_path, monkeypa
     *own, other = keys = [bank.keys["node1"], bank.keys["node2"], bank.add_member("node5")]
     hold = {"id": "0x" + "ab" * 32, "parties": keys, "transaction": "0xcd", "sender": other, "block": 7, "count": 2}
     hold |= {"since": time.time(), "cause": "payload", "canVoid": True, "approved": [], "missing": [*keys]}
-    hold["notAsked"] = [bank.add_member("node6")]
+    hold |= {"notAsked": [bank.add_member("node6")], "further": ["0xef"]}
 
     def vote(key, _, approves):
         hold["missing" if approves else "approved"].remove(key)
@@ -46,6 +46,7 @@ async def test_vote_passes_only_if_the_transaction_was_voided(tmp_path, monkeypa
         await motion.approve_all(silent, asked.append)
         assert sorted(hold["approved"]) == sorted(own)
         assert "0xcd of node5 and 1 more" in asked[0]
+        assert "it also voids 0xef;" in asked[0]
         assert "node6 has a new key and is not asked" in asked[0]
         await motion.decline(await motion.tally())
         assert not hold["approved"]
