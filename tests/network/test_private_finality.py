@@ -92,6 +92,34 @@ def test_restored_node_waits_for_its_party_and_a_lost_payload_is_voided(tmp_path
 
 
 @pytest.mark.slow
+def test_party_that_has_only_the_results_of_a_lost_payload_is_led_to_the_vote(tmp_path):
+    with running_members(tmp_path, 3) as (_, insurer, carrier):
+        edit_spec(insurer, "transaction_manager", copies=1)
+        private = {"privateFor": ["carrier"]}
+        contract = client_of(insurer).deploy(42, **private)["contractAddress"]
+        insurer.down()
+        (store,) = insurer.path.glob("nodes/*/tm")
+        shutil.copytree(store, tmp_path / "tm", ignore=shutil.ignore_patterns("*.ipc"))
+        insurer.up()
+        carrier.down()
+        sender = client_of(insurer)
+        lost = [sender.receipt(sender.send(to=contract, data=STORAGE.set_data(n), **private)) for n in (43, 44)]
+        insurer.down()
+        shutil.rmtree(store)
+        (tmp_path / "tm").rename(store)
+        for member in (insurer, carrier):
+            member.up()
+
+        decision = waiting_for(carrier, "void-")
+        assert lost[1]["transactionHash"] in carrier.on_node("votes approve", decision, code=3).out
+        assert "node repair NODE private-state" in problem_of(insurer, "payload_lost")["remedy"]
+        assert "is paused" in insurer.on_node("node repair insurer", "private-state").err
+        assert "passed" in insurer.on_node("votes approve", waiting_for(insurer, decision)).out
+        assert [client_of(member).stored(contract, lost[1]) for member in (insurer, carrier)] == [42, 42]
+        insurer.assert_invariants()
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_parties_with_two_releases_void_a_lost_payload(tmp_path):
     with running_members(tmp_path, 3, earlier={"carrier"}, release=FIRST_WITH_TAGS) as (_, insurer, carrier):

@@ -139,6 +139,7 @@ def test_each_operator_approves_for_their_own_node(network: RunningNetwork) -> N
         eventually(lambda: through(4, "list")["changes"], "the new party sees the change")
         return change["address"]
 
+    assert "made in one directory do not try" in quorumkit("check", "--through", network.node(1)).out
     contract = create(network)
     declined = propose()
     assert "no ether" in through(4, "decline", declined, code=1)["error"]["message"]

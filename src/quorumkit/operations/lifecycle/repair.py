@@ -8,6 +8,7 @@ from quorumkit.errors import NodeError, RpcError, WaitTimeoutError, is_unknown_m
 from quorumkit.model.health import NOT_READY, problems_of
 from quorumkit.model.node_status import HALTED, NodeStatus
 from quorumkit.model.stores import StoreName
+from quorumkit.operations.privacy.finality import private_status
 from quorumkit.operations.privacy.private_members import Notify, ignore
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.nodes import OpenNetwork
@@ -18,7 +19,7 @@ async def repair_node(
     network: OpenNetwork, name: str, stores: Sequence[StoreName], progress: Progress, notify: Notify = ignore
 ) -> list[str]:
     """Returns where the old files are kept, once the node is in sync and its probes find no damage. `notify` gets the
-    problems of its private contracts, which a repair can bring to light.
+    pauses and incidents of its private groups, which a repair can bring to light.
 
     Raises:
         NotRunningError: the node program does not run.
@@ -49,8 +50,13 @@ async def repair_node(
     for problem in problems_of(_of(name, await network.status())):
         if not problem.warning and (problem.code == NOT_READY or problem.kind.spoils_backups):
             raise NodeError(f"{label} needs more than this repair: {problem.text}", hint=problem.remedy or None)
-        if not problem.warning and problem.kind.invariant == "private":
-            notify(f"{label}: {problem.text}{f'; {problem.remedy}' * bool(problem.remedy)}")
+    try:
+        status = await private_status(network, name)  # a pause is a problem only once it has lasted
+    except RpcError as error:  # the repair itself is done
+        notify(f"the private groups of {label} were not checked: {error.message}")
+        return kept
+    for each in (*(status.get("held") or ()), *(status.get("incidents") or ())):
+        notify(f"on {label}, {each['text']}; see `quorumkit status`")
     return kept
 
 

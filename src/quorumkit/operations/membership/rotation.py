@@ -30,7 +30,7 @@ from quorumkit.operations.governance.voting import Decision, short
 from quorumkit.operations.lifecycle.create import write_network
 from quorumkit.operations.membership.hand_over import Succession, hand_over, party_decisions
 from quorumkit.operations.membership.identity_approval import approve_identity
-from quorumkit.operations.privacy.private import call_party
+from quorumkit.operations.privacy.finality import private_status
 from quorumkit.operations.privacy.private_contracts import (
     Page,
     can_change_parties,
@@ -209,9 +209,7 @@ def _needs_approval(nodes: OpenNetwork, key: KeyKind, *, stolen: bool) -> bool:
 async def _check_no_handover(nodes: OpenNetwork, name: str, *, stolen: bool, notify: Notify) -> None:
     """Raises NodeError while contracts are on their way to the present TM key, unless that key is stolen. Nobody hands
     them to a former key, so they would stay paused on this node."""
-    async with nodes_of(nodes, name) as clients:
-        status = await call_party(clients, name, "quorumkit_privateStatus")
-    for hold in status.get("held") or ():
+    for hold in (await private_status(nodes, name)).get("held") or ():
         if hold["cause"] == "state":
             text = f"{nodes.label(name)} cannot get these contracts once it has a new key: {hold['text']}"
             if not stolen:

@@ -13,8 +13,16 @@ from quorumkit.ethereum.rpc import expecting
 from quorumkit.model.problems import HELD_SECONDS
 from quorumkit.operations.governance.voting import Motion, Tally, decide, short
 from quorumkit.operations.privacy.private import TIMEOUT, call_party, fund_voters, time_limit, wait_for_success
-from quorumkit.operations.privacy.private_contracts import Party, listed, members_seen_by, parties_with
+from quorumkit.operations.privacy.private_contracts import (
+    Party,
+    can_change_parties,
+    listed,
+    members_seen_by,
+    nodes_of,
+    parties_with,
+)
 from quorumkit.platforms.handle import Connections
+from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress, silent
 
 _STATUS = "quorumkit_privateStatus"
@@ -22,6 +30,19 @@ _VOIDED = "the parties have voted to go on without"  # reasonVoided in rpc/inter
 
 _Hold = Mapping[str, Any]
 """An entry of `held` in a node's private status."""
+
+
+async def private_status(network: OpenNetwork, name: str) -> Mapping[str, Any]:
+    """Returns what a node reports about its private groups; nothing if its engine has none.
+
+    Raises:
+        NotRunningError, RpcError: the node does not answer.
+    """
+    if not can_change_parties(network.spec):
+        return {}
+    async with nodes_of(network, name) as clients:
+        status: Mapping[str, Any] = await clients.of_all()[name].call(_STATUS)
+        return status
 
 
 class VoidMotion(Motion):

@@ -1,6 +1,6 @@
 """`node repair` succeeds only if the node works afterwards."""
 
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -60,7 +60,8 @@ async def test_refusal_is_passed_on(platform, code, kind, words):
         await repair_chain(platform)
 
 
-async def test_repair_names_a_group_that_it_has_paused(platform):
-    platform.problems["node2"], said = [Problem("group_held", "the group is paused", "see `quorumkit votes`")], []
+async def test_repair_names_a_group_that_it_has_paused(platform, monkeypatch):
+    status, said = {"held": [{"text": "the group is paused"}], "incidents": None}, []
+    monkeypatch.setattr(repair, "private_status", AsyncMock(return_value=status))
     await repair.repair_node(platform.open(), "node2", ["private-state"], silent, said.append)
-    assert said == ["node2: the group is paused; see `quorumkit votes`"]
+    assert said == ["on node2, the group is paused; see `quorumkit status`"]

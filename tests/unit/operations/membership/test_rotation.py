@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
@@ -208,8 +207,7 @@ def test_tm_key_is_finished_when_the_parties_have_approved(create, monkeypatch):
     monkeypatch.setattr(hand_over, "update_parties", AsyncMock(side_effect=results))
     monkeypatch.setattr(rotation, "_party_decisions", AsyncMock(return_value=[decision]))
     held = [{"cause": "state", "text": "the contracts are on their way"}]
-    monkeypatch.setattr(rotation, "nodes_of", lambda *_: contextlib.nullcontext())
-    monkeypatch.setattr(rotation, "call_party", AsyncMock(return_value={"held": held}))
+    monkeypatch.setattr(rotation, "private_status", AsyncMock(return_value={"held": held}))
     assert "are on their way" in world.run(None, "keys rotate node2 --key tm", code=1)
     assert "are on their way" in world.run(None, "keys rotate node2 --key tm --stolen --dry-run")
     held.clear()
