@@ -215,34 +215,42 @@ func TestFormerKeysGroupTakesNoHashInARebuild(t *testing.T) {
 	}
 }
 
-// C gets the new key N. Its node is restored from a backup from before that, follows the chain with the old key, and then gets N back.
+// C's node gets the key N, is restored from before that, follows the chain with the old key, and then gets N back.
 func TestBlocksThatRanWithAnOutdatedKeyRunAgain(t *testing.T) {
 	t.Parallel()
-	c := beforeNextKey(t)
-	a := c.nodes["A"]
-	c.private(a, 0, nil, box, "C")
-	c.commit(c.all()...)
-	c.backUp("C")
-	c.takeAway("C")
-	c.retireC()
-	_, contract := c.private(a, 0, nil, box, "N")
-	c.commit(c.all()...)
-	c.takeAway("N")
-	payloads := maps.Clone(c.managers["N"].payloads)
-	c.commit(c.restore("C"))
-	c.takeAway("C")
-	c.edit("N", func(m *fakeManager) { m.payloads = payloads })
-	c.startWith("N", c.stores["C"])
-	x := c.nodes["N"]
-	c.commit(c.all()...)
-	if !x.Ledger.Registry.Standing(wire.PartiesHash([]string{"A", "N"})).IsFinal() {
-		t.Error("N does not know its group")
-	}
-	c.set(a, 0, contract, 1, 11, "N")
-	failing, _ := c.private(a, 0, nil, []byte{0xfe}, "N")
-	block := c.commit(c.all()...)
-	if own, other := c.statusAt(c.portOf(x), failing), c.statusAt(c.portOf(a), failing); own != "" && own != other {
-		t.Errorf("N serves status %s, and A %s; N's gate for the contract: %v; incidents: %v", own, other,
-			x.Judge(block, ledger.Scope{Addresses: []common.Address{contract}}), x.Status().Incidents)
+	for name, isStolen := range map[string]bool{"honest": false, "a thief retires the old key again": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := beforeNextKey(t)
+			a := c.nodes["A"]
+			c.private(a, 0, nil, box, "C")
+			c.commit(c.all()...)
+			c.backUp("C")
+			c.takeAway("C")
+			c.retireC()
+			c.private(a, 0, nil, box, "N")
+			c.commit(c.all()...)
+			if isStolen {
+				m := a.NewMotion(wire.Decision{Kind: wire.Retirement, Block: a.Block()}, []string{"C", "D"}, []string{"C"})
+				a.NameBlock(t.Context(), m)
+				c.signedBy(m, "C", "D")
+				c.commit(c.all()...)
+			}
+			c.takeAway("N")
+			payloads := maps.Clone(c.managers["N"].payloads)
+			c.commit(c.restore("C"))
+			c.takeAway("C")
+			c.edit("N", func(m *fakeManager) { m.payloads = payloads })
+			c.startWith("N", c.stores["C"])
+			c.commit(c.all()...)
+			if !c.nodes["N"].Ledger.Registry.Standing(wire.PartiesHash([]string{"A", "N"})).IsFinal() {
+				t.Error("N does not know its group")
+			}
+			failing, _ := c.private(a, 0, nil, []byte{0xfe}, "N")
+			c.commit(c.all()...)
+			if c.statusAt(c.portOf(c.nodes["N"]), failing) == "0x1" {
+				t.Error("N shows the marker's success for a transaction that has failed")
+			}
+		})
 	}
 }

@@ -23,6 +23,11 @@ var errStartOver = errors.New("earlier blocks run again")
 func (x *Executor) runBlock(ctx context.Context, b *statedb.Fetched, isLatest bool) error {
 	x.running.Lock()
 	defer x.running.Unlock()
+	if b.Number() > x.tip.Number {
+		if err := x.setTip(b.Number(), b.Hash); err != nil {
+			return err
+		}
+	}
 	if isLatest {
 		if err := x.EndUntagged(b); err != nil {
 			return err

@@ -37,6 +37,7 @@ type Executor struct {
 	NewKeyFile       string        // see Settings
 
 	// Only Follow uses these fields.
+	tip            statedb.Head  // the highest block that the store may have anything of; undoing keeps it, unless the chain is replaced
 	arrived        *uint64       // cursor of the arrivals
 	savedCursor    uint64        // the same in the store, where it moves once the late blocks have run
 	late           []uint64      // blocks that have yet to run again for those arrivals, in order
@@ -79,7 +80,7 @@ func (x *Executor) noteCurrent() {
 
 // serveUpToHead lets the gate serve the blocks that have run, and ends syncing, unless the node is still behind.
 func (x *Executor) serveUpToHead(ctx context.Context) error {
-	if isCurrent := x.isCurrent.Swap(false); !x.synced && !isCurrent || min(x.Head.Number, x.present) < x.needed(0) {
+	if isCurrent := x.isCurrent.Swap(false); !x.synced && !isCurrent || min(x.Head.Number, x.present) < x.needed(0) || x.present < x.tip.Number {
 		return nil
 	}
 	if !x.synced {

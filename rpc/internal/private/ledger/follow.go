@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,7 +85,7 @@ func (x *Executor) step(ctx context.Context) (hasMore bool, err error) {
 	if err == nil {
 		err = x.noteServed()
 	}
-	return hasLate || hasMore || x.Head.Number < x.present, err
+	return hasLate || hasMore || x.Head.Number < x.present && x.tip.Number <= x.present, err
 }
 
 // Connect checks that geth, the transaction manager and the store fit together.
@@ -116,10 +115,15 @@ func (x *Executor) Connect(ctx context.Context) error {
 	if err = x.Store.CompleteLogIndex(); err != nil {
 		return err
 	}
+	if _, err = x.Store.Load(statedb.Key(statedb.TipKey), &x.tip); err != nil {
+		return err
+	} else if x.tip.Number < x.Head.Number { // earlier releases store none
+		x.tip = x.Head
+	}
 	if err = x.undoAfterBackup(ctx); err != nil {
 		return err
 	}
-	if err = x.undoForUnheldKeys(ctx); err != nil {
+	if err = x.undoForNewKeys(ctx); err != nil {
 		return err
 	}
 	filled, err := filler.LastOf(ctx, x.geth.CallContext)
@@ -157,16 +161,19 @@ func (x *Executor) Advance(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("geth: %w", err)
 	}
-	if isReplaced, err := x.isHeadReplaced(ctx, present); err != nil {
-		return fmt.Errorf("geth: %w", err)
-	} else if isReplaced {
-		return x.leaveFork(ctx, present)
+	// geth may have come back to the tip's height on another chain. The gate opens at that height, so this comes first.
+	if x.present < x.tip.Number && x.tip.Number <= present && x.tip.Hash != (common.Hash{}) {
+		if header, err := evm.HeaderAt(ctx, x.geth, x.tip.Number); err != nil {
+			return fmt.Errorf("geth: %w", err)
+		} else if header.Hash() != x.tip.Hash {
+			return x.leaveFork(ctx, present)
+		}
 	}
 	x.lock.Lock()
 	x.present = present
 	at := x.Head
 	x.lock.Unlock()
-	if at.Number > present {
+	if x.tip.Number > present {
 		return x.leaveFork(ctx, present)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -202,18 +209,10 @@ func (x *Executor) Advance(ctx context.Context) error {
 	return nil
 }
 
-// isHeadReplaced reports whether geth has come back to the head's height on another chain. The gate opens at that height, and the next
-// block, which would show the fork, may be far off.
-func (x *Executor) isHeadReplaced(ctx context.Context, present uint64) (bool, error) {
-	at := x.Head
-	if at.Number == x.lastServed.Number {
-		at.Hash = cmp.Or(at.Hash, x.lastServed.Hash)
-	}
-	if at.Number <= x.present || at.Number > present || at.Hash == (common.Hash{}) {
-		return false, nil
-	}
-	header, err := evm.HeaderAt(ctx, x.geth, at.Number)
-	return err == nil && header.Hash() != at.Hash, err
+// setTip stores the tip. The store's later writes reach the disk only with it.
+func (x *Executor) setTip(number uint64, hash common.Hash) error {
+	x.tip = statedb.Head{Number: number, Hash: hash}
+	return statedb.Save(x.Store.Db, statedb.Key(statedb.TipKey), x.tip, pebble.NoSync)
 }
 
 // fetched holds blocks in order, or an error.
@@ -282,7 +281,7 @@ func (x *Executor) leaveFork(ctx context.Context, present uint64) error {
 		isLatest = false
 		return true, nil
 	})
-	if err != nil || isLatest && x.Head.Number > present {
+	if err != nil || isLatest && x.tip.Number > present {
 		return err // geth is behind, as after a crash, on the same chain
 	}
 	header, err := evm.HeaderAt(ctx, x.geth, last)

@@ -199,7 +199,7 @@ func (x *Executor) forgetDecisions(after uint64) error {
 // admit checks a record whole. Verifying it takes time for each party that it names, so that comes last.
 func (x *Executor) admit(ctx context.Context, d *wire.Decided) (bool, error) {
 	trusted, hasEffect := x.Registry.WouldCount(d)
-	if err := x.noteUnheldKeys(ctx, d); err != nil {
+	if err := x.noteOutdatedKeys(ctx, d); err != nil {
 		return false, err
 	}
 	isIgnored := !hasEffect && d.At.Block() > x.lastServed.Number && x.Registry.CountsOnlyElsewhere(d)

@@ -48,6 +48,9 @@ func (x *Executor) undoAfterBackup(ctx context.Context) error {
 	if err = cmp.Or(x.promiseLostVotes(ctx, number), x.forgetServed(number)); err == nil && seen > number {
 		err = x.rollBack(min(number, x.Head.Number), true)
 	}
+	if err == nil && x.tip.Number > number {
+		err = cmp.Or(x.setTip(number, last.Hash()), x.Store.Db.LogData(nil, pebble.Sync))
+	}
 	if err != nil {
 		return err
 	}
@@ -71,24 +74,23 @@ func (x *Executor) leaveChainAfter(ctx context.Context, last common.Hash) error 
 	return x.undoAfterBackup(ctx)
 }
 
-// noteUnheldKeys stores the keys that have replaced this node's present one, if it lacks them. It was then restored from before a
-// rotation, and cannot read the records for those keys.
-func (x *Executor) noteUnheldKeys(ctx context.Context, d *wire.Decided) error {
-	unheld := wire.Without(d.Motion.Parties, d.Own...)
-	if d.Content().Kind != wire.Retirement || len(unheld) == 0 || !d.IsOwn() || x.Registry.AreRetired(d.Own) {
+// noteOutdatedKeys stores this node's keys if a record shows that one which it lacks has replaced them. It was then restored from before
+// a rotation, and cannot read the records for that key. The thief of a key can write such records too, so their keys are not stored.
+func (x *Executor) noteOutdatedKeys(ctx context.Context, d *wire.Decided) error {
+	if d.Content().Kind != wire.Retirement || wire.IsSubset(d.Motion.Parties, d.Own) || !d.IsOwn() || x.Registry.AreRetired(d.Own) {
 		return nil
 	} else if verified, err := x.Manager.OpenRecord(ctx, d.Record); verified == nil {
 		return err
 	}
-	return statedb.Save(x.Store.Db, statedb.Key(statedb.UnheldKey), unheld, pebble.Sync)
+	return statedb.Save(x.Store.Db, statedb.Key(statedb.OutdatedKey), x.Manager.LastIdentity().Keys, pebble.Sync)
 }
 
-// undoForUnheldKeys has the node read the whole chain again, once it has got one of those keys back.
-func (x *Executor) undoForUnheldKeys(ctx context.Context) error {
-	var unheld []string
-	if isNoted, err := x.Store.Load(statedb.Key(statedb.UnheldKey), &unheld); !isNoted || err != nil {
+// undoForNewKeys has such a node read the whole chain again, once it has a further key.
+func (x *Executor) undoForNewKeys(ctx context.Context) error {
+	var outdated []string
+	if isNoted, err := x.Store.Load(statedb.Key(statedb.OutdatedKey), &outdated); !isNoted || err != nil {
 		return err
-	} else if identity, err := x.Manager.Identity(ctx); err != nil || !wire.Overlaps(unheld, identity.Keys) {
+	} else if identity, err := x.Manager.Identity(ctx); err != nil || wire.IsSubset(identity.Keys, outdated) {
 		return err
 	}
 	changed, err := x.undo(0, true)
@@ -99,7 +101,7 @@ func (x *Executor) undoForUnheldKeys(ctx context.Context) error {
 	if err := x.forgetDecisions(0); err != nil {
 		return evm.Fatal{Cause: err} // the registry may differ from the store
 	}
-	return x.Store.Db.Delete(statedb.Key(statedb.UnheldKey), pebble.Sync)
+	return x.Store.Db.Delete(statedb.Key(statedb.OutdatedKey), pebble.Sync)
 }
 
 // promiseLostVotes takes the node to have voted on all that holds it. It may have done so on the lost chain, with the hash of a block

@@ -45,7 +45,8 @@ const (
 	ServedKey        = 'V' // see noteServed
 	CheckedKey       = 'G' // last block whose results agree with the journal
 	AlwaysKey        = 'W' // see loadAlwaysSince
-	UnheldKey        = 'K' // see noteUnheldKeys
+	OutdatedKey      = 'K' // see noteOutdatedKeys
+	TipKey           = 'Z' // see Executor.tip
 	FormatKey        = 'F'
 	HeadKey          = 'H'
 	ArrivalKey       = 'A' // cursor of the transaction manager's arrivals

@@ -1,0 +1,125 @@
+package private
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/wire"
+)
+
+// restoreWithoutA has the others restore the network. The result starts A, which keeps its private state. Its chain is repaired, so
+// it has no file restored-at.
+func (c *consortium) restoreWithoutA(to uint64) (startA func() *Node) {
+	store := c.stores["A"]
+	c.takeAway("A")
+	delete(c.stores, "A")
+	c.goBack(to)
+	return func() *Node { c.startWith("A", store); return c.nodes["A"] }
+}
+
+// A stops just after an opening, so its stored head is older than that decision. The restored chain loses the opening.
+func TestLostDecisionAfterTheStoredHeadEnds(t *testing.T) {
+	t.Parallel()
+	for _, hasFile := range []bool{true, false} {
+		t.Run(fmt.Sprint("restored-at: ", hasFile), func(t *testing.T) {
+			t.Parallel()
+			c, a := tagsOnlyPair(t)
+			saved := c.commit(c.all()...)
+			if err := a.Keeper.Open(t.Context(), ab, common.Address{}); err != nil {
+				t.Fatal("the scene is wrong:", err)
+			}
+			c.commit(c.all()...)
+			startA := func() *Node { return c.nodes["A"] }
+			if hasFile {
+				c.goBack(saved)
+			} else {
+				startA = c.restoreWithoutA(saved)
+			}
+			b := c.nodes["B"]
+			for range 4 {
+				c.commit(b)
+			}
+			a = startA()
+			c.commit(a, b)
+			if group := wire.PartiesHash(ab); a.Ledger.Registry.Standing(group).WasOpened() != b.Ledger.Registry.Standing(group).WasOpened() {
+				t.Error("the opening of the lost chain counts on A")
+			}
+			failing, _ := c.private(a, 0, nil, []byte{0xfe}, "B")
+			c.commit(a, b)
+			if atA, atB := c.statusAt(c.portOf(a), failing), c.statusAt(c.portOf(b), failing); atA != atB {
+				t.Errorf("A serves status %q, and B %q; incidents: %v %v", atA, atB, a.Status().Incidents, b.Status().Incidents)
+			}
+		})
+	}
+}
+
+// A restore leaves A's head without a hash. Before the next block, the others restore an older backup.
+func TestReplacedChainIsNoticedAfterAnUndo(t *testing.T) {
+	t.Parallel()
+	for _, isSecond := range []bool{false, true} {
+		t.Run(fmt.Sprint("second restore: ", isSecond), func(t *testing.T) {
+			t.Parallel()
+			c, a := tagsOnlyPair(t)
+			_, contract := c.private(a, 0, nil, box, "B")
+			older := c.commit(c.all()...)
+			c.set(a, 0, contract, 1, 11, "B") // is lost with the chain
+			newer := c.commit(c.all()...)
+			if isSecond {
+				c.set(a, 0, contract, 2, 5, "B") // is undone
+				c.commit(c.all()...)
+				c.goBack(newer)
+				c.wait(c.nodes["A"], newer)
+			}
+			startA := c.restoreWithoutA(older)
+			b := c.nodes["B"]
+			c.wait(b, older)
+			failing, _ := c.private(b, 1, nil, []byte{0xfe}, "A")
+			c.commit(b)
+			c.commit(b)
+			a = startA()
+			block := c.commit(a, b)
+			if atA, atB := c.statusAt(c.portOf(a), failing), c.statusAt(c.portOf(b), failing); atA != "" && atA != atB {
+				t.Errorf("A serves status %q, and B %q; incidents: %v", atA, atB, a.Status().Incidents)
+			}
+			if value, err := a.servedStorage(contract, common.Hash{31: 1}, block); err == nil && value != (common.Hash{}) {
+				t.Error("A serves the write of the lost chain:", value.Big())
+			}
+		})
+	}
+}
+
+// The new chain grows to the height that A had before.
+func TestReplacedChainOfTheSameHeightIsNoticed(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	_, contract := c.private(a, 0, nil, box, "B")
+	c.commit(c.all()...)
+	c.set(a, 0, contract, 1, 11, "B")
+	saved := c.commit(c.all()...)
+	c.commit(c.all()...)
+	c.commit(c.all()...)
+	c.set(a, 0, contract, 2, 5, "B") // is lost with the chain
+	height := c.commit(c.all()...)
+	a, b := c.restoreWithoutA(saved)(), c.nodes["B"]
+	c.commit(b)
+	c.set(b, 1, contract, 1, 22, "A")
+	failing, _ := c.private(b, 1, nil, []byte{0xfe}, "A")
+	block := c.commit(b)
+	if c.commit(b) != height {
+		t.Fatal("the scene is wrong")
+	}
+	c.wait(a, height)
+	first := c.statusAt(c.portOf(a), failing)
+	value, err := a.servedStorage(contract, common.Hash{31: 1}, block)
+	ofB := c.statusAt(c.portOf(b), failing)
+	c.commit(a, b)
+	later := c.statusAt(c.portOf(a), failing)
+	if first != "" && first != later {
+		t.Errorf("on the new chain, A serves status %s and then %s, and B %s; incidents: %v", first, later, ofB, a.Status().Incidents)
+	}
+	if now, _ := a.servedStorage(contract, common.Hash{31: 1}, block); err == nil && now != value {
+		t.Errorf("at block %d of the new chain, A serves %v and then %v", block, value.Big(), now.Big())
+	}
+}
