@@ -1,12 +1,19 @@
 package private
 
 import (
+	"context"
 	"fmt"
+	"os"
+	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
 // restoreWithoutA has the others restore the network. The result starts A, which keeps its private state. Its chain is repaired, so
@@ -121,5 +128,119 @@ func TestReplacedChainOfTheSameHeightIsNoticed(t *testing.T) {
 	}
 	if now, _ := a.servedStorage(contract, common.Hash{31: 1}, block); err == nil && now != value {
 		t.Errorf("at block %d of the new chain, A serves %v and then %v", block, value.Big(), now.Big())
+	}
+}
+
+// A is paused when the others restore the network, and repairs its chain. geth passes the block of the hold between the executor's
+// question for the height and its visit to that block.
+func TestHoldIsNotRevisitedOnAReplacedChain(t *testing.T) {
+	t.Parallel()
+	for _, scene := range []string{"control", "the hold is before the tip", "the hold is at the tip"} {
+		t.Run(scene, func(t *testing.T) {
+			t.Parallel()
+			growsMeanwhile := scene != "control"
+			c, a := tagsOnlyPair(t)
+			_, contract := c.private(a, 0, nil, box, "B")
+			saved := c.commit(c.all()...)
+			lost := c.set(a, 0, contract, 1, 11, "B")
+			c.commit(c.all()...)
+			c.withholding("B", []string{"A"}, func() { c.set(c.nodes["B"], 1, contract, 2, 5, "A") })
+			c.commit(c.all()...)
+			if scene != "the hold is at the tip" {
+				c.commit(c.all()...)
+			}
+			c.wantHeld(contract, a)
+			store := c.stores["A"]
+			c.restoreWithoutA(saved)
+			b := c.nodes["B"]
+			grow := func() {
+				for range 4 {
+					c.commit(b)
+				}
+			}
+			asked, grown := make(chan struct{}), make(chan struct{})
+			slow := sync.OnceFunc(func() { close(asked); <-grown })
+			socket := c.gethThrough(func(request string) string {
+				if growsMeanwhile && strings.Contains(request, "debug_getRawBlock") {
+					slow()
+				}
+				return request
+			})
+			if !growsMeanwhile {
+				grow()
+			}
+			a, err := Open(ledger.Settings{Geth: socket, Manager: c.managers["A"].socket, Store: store, Publish: c.publishRecord})
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.start(a)
+			if growsMeanwhile {
+				select {
+				case <-asked:
+				case <-time.After(time.Second): // an executor that waits for the tip asks for no block
+				}
+				grow()
+				close(grown)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), rpctest.Patience)
+			defer cancel()
+			if a.Wait(ctx, c.commit(b)) != nil {
+				t.Errorf("A never follows the new chain: %v; %+v", a.Judge(0, ledger.Scope{}), a.Status().Progress)
+			}
+			block := saved + 2 // that of the hold
+			if found, _ := c.chain.Client().TransactionReceipt(t.Context(), lost); found != nil {
+				t.Fatal("the scene is wrong")
+			}
+			if a.Judge(block, ledger.Scope{Addresses: []common.Address{contract}}) != nil {
+				return
+			}
+			if value, _ := a.Storage(contract, common.Hash{31: 1}, block); value != (common.Hash{}) {
+				ofB, _ := b.Storage(contract, common.Hash{31: 1}, block)
+				t.Errorf("A serves %v, a write of the lost chain, and B has %v; A's incidents: %v; stopped on A: %v, on B: %v",
+					value.Big(), ofB.Big(), a.Status().Incidents, a.Status().Stopped, b.Status().Stopped)
+			}
+		})
+	}
+}
+
+// The others restore the network, which loses two votes of A. A repairs its chain and its private state, and catches up. Only then does
+// D deliver the first payload, and later it publishes the first vote again.
+func TestLostVoteIsWithdrawnAfterARebuildOnAReplacedChain(t *testing.T) {
+	t.Parallel()
+	for _, rebuilds := range []bool{false, true} {
+		t.Run(fmt.Sprint("rebuilds: ", rebuilds), func(t *testing.T) {
+			t.Parallel()
+			c, a, _, d := finalBoxes(t)
+			contract := c.boxWithSilentCheat(d)
+			paid := c.withheldWrite(contract)
+			c.commit(c.all()...)
+			saved := c.commit(c.all()...)
+			offer, _ := a.Offer(wire.PartiesHash(ad))
+			land := c.voteInPool(a)
+			land()
+			c.castByD(*offer.Motion, 100)
+			c.untilFree(a)
+			c.holdByMarker(ad)
+			c.commit(c.all()...)
+			c.void(a)
+			height, store := a.Block(), c.stores["A"]
+
+			c.takeAway("D") // or its honest software would withdraw D's own vote
+			delete(c.stores, "D")
+			startA := c.restoreWithoutA(saved)
+			if rebuilds {
+				if err := os.RemoveAll(store); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for c.commit() <= height {
+			}
+			a = startA()
+			c.commit(a)
+			c.commit(a)
+			c.wantHeld(contract, a)
+			c.deliver("D", "A")
+			c.wantPaidDespiteLostVote(a, paid, *offer.Motion, land)
+		})
 	}
 }

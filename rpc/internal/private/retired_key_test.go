@@ -2,6 +2,7 @@ package private
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -250,6 +251,41 @@ func TestBlocksThatRanWithAnOutdatedKeyRunAgain(t *testing.T) {
 			c.commit(c.all()...)
 			if c.statusAt(c.portOf(c.nodes["N"]), failing) == "0x1" {
 				t.Error("N shows the marker's success for a transaction that has failed")
+			}
+		})
+	}
+}
+
+// The key C is retired. Its thief signs a retirement that names the present key too. The node later gets its third key.
+func TestRetiredKeyMakesTheNodeUndoNoBlocks(t *testing.T) {
+	t.Parallel()
+	for _, isStolen := range []bool{false, true} {
+		t.Run(fmt.Sprint("stolen: ", isStolen), func(t *testing.T) {
+			t.Parallel()
+			n := newNetwork(t, "A", "C", "D", "N", "O").upgrade()
+			n.managers["C"].name, n.managers["N"].name, n.managers["O"].name = "node3", "node3", "node3"
+			c := newConsortium(n, 0)
+			c.takeAway("N")
+			c.takeAway("O")
+			c.awaitTagsOnly(c.all()...)
+			a := c.nodes["A"]
+			c.private(a, 0, nil, box, "C")
+			c.commit(c.all()...)
+			c.takeAway("C")
+			c.retireC()
+			if isStolen {
+				m := a.NewMotion(wire.Decision{Kind: wire.Retirement, Block: a.Block()}, []string{"C", "D", "N"}, []string{"C"})
+				a.NameBlock(t.Context(), m)
+				c.signedBy(m, "C")
+			}
+			c.commit(c.all()...)
+			c.takeAway("N")
+			c.edit("N", hasLeft, c.all()...)
+			c.edit("O", func(m *fakeManager) { m.former, m.payloads = []string{"N", "C"}, maps.Clone(c.managers["N"].payloads) })
+			c.startWith("O", c.stores["N"])
+			c.commit(c.all()...)
+			if c.nodes["O"].Backlog().Rewinds > 0 {
+				t.Error("a record that only a retired key has signed has made the node undo its whole private state")
 			}
 		})
 	}

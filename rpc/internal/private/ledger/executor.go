@@ -80,7 +80,7 @@ func (x *Executor) noteCurrent() {
 
 // serveUpToHead lets the gate serve the blocks that have run, and ends syncing, unless the node is still behind.
 func (x *Executor) serveUpToHead(ctx context.Context) error {
-	if isCurrent := x.isCurrent.Swap(false); !x.synced && !isCurrent || min(x.Head.Number, x.present) < x.needed(0) || x.present < x.tip.Number {
+	if isCurrent := x.isCurrent.Swap(false); !x.synced && !isCurrent || min(x.Head.Number, x.present) < x.needed(0) {
 		return nil
 	}
 	if !x.synced {

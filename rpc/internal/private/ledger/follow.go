@@ -69,7 +69,7 @@ func (x *Executor) Follow(ctx context.Context, onReady func()) error {
 func (x *Executor) step(ctx context.Context) (hasMore bool, err error) {
 	if err := x.Advance(ctx); errors.Is(err, errStartOver) {
 		return true, nil
-	} else if err != nil {
+	} else if err != nil || x.present < x.tip.Number { // geth's blocks may then be another chain's
 		return false, err
 	}
 	hasLate, err := x.rewind(ctx)
@@ -85,7 +85,7 @@ func (x *Executor) step(ctx context.Context) (hasMore bool, err error) {
 	if err == nil {
 		err = x.noteServed()
 	}
-	return hasLate || hasMore || x.Head.Number < x.present && x.tip.Number <= x.present, err
+	return hasLate || hasMore || x.Head.Number < x.present, err
 }
 
 // Connect checks that geth, the transaction manager and the store fit together.

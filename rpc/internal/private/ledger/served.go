@@ -180,6 +180,9 @@ func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
 		}
 		return !isSame, err
 	})
+	if err == nil {
+		err = x.promiseLostVotes(ctx, last)
+	}
 	if err != nil {
 		return err
 	}
