@@ -597,6 +597,9 @@ func (l *life) checkWayOut() {
 	for _, party := range honestParties {
 		x := l.nodes[party]
 		l.until("one vote has freed all groups", func() bool { return len(x.Status().Held) == 0 && len(x.ChangeTasks()) <= l.blockedChanges(party) })
+		l.until("the gate has learnt of the expulsion, which it polls for", func() bool {
+			return !slices.ContainsFunc(x.Status().Stopped, func(s ledger.Stopped) bool { return slices.Contains(l.cheating(), s.Party) })
+		})
 	}
 	for _, contract := range l.contracts {
 		l.commit(l.honest()...)
