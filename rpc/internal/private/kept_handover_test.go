@@ -182,3 +182,55 @@ func TestClaimedChainIDDoesNotMove(t *testing.T) {
 		t.Error("A cannot remove D: ", err)
 	}
 }
+
+// D withholds a write just before the change that adds B, and A and D void it. A handover that named a block from before that vote would
+// outlast a restore that loses the vote, and B would then get the state without the write, which A runs after all.
+func TestHandoverNamesNoBlockBeforeTheVoidThatItRestsOn(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	_, contract := c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	change, _ := c.propose(a, adding("B", contract))
+	c.commit(c.all()...)
+	var kept []byte
+	var paid common.Hash
+	c.delaying(func() {
+		c.vote(b, 0, change, statedb.ExtensionVote(true))
+		c.vote(d, 0, change, statedb.ExtensionVote(true))
+		c.commit(c.all()...)
+		kept = c.delayedRecord(a, func(d *wire.Decision) bool { return d.Proposal == change })
+		paid = c.withheldWrite(contract)
+		c.takeAway("D")
+		delete(c.stores, "D")
+		c.commit(a, b)
+	})
+	c.publishRecord(t.Context(), kept, common.Address{})
+	c.commit(a, b)
+	c.wantHeld(contract, a)
+
+	offer, _ := a.Offer(wire.PartiesHash(ad))
+	c.void(a)
+	c.castByD(*offer.Motion, 1)
+	c.commit(a, b)
+	c.until("A is free", func() bool { return len(a.CurrentHolds()) == 0 })
+	c.wantReceipt(paid, ledger.ReasonVoided, a)
+
+	p := a.ProposalAt(&change)
+	decided, _ := a.Ledger.Registry.Change(p.ID(change))
+	h := &statedb.Handover{Proposal: p, Address: change, Block: decided.At.Block()}
+	state, done, _ := a.At(h.Block)
+	digest, _, _ := h.Digest(state)
+	defer done()
+	s := &statedb.Snapshot{State: digest}
+	for named, isSigned := range map[uint64]bool{h.Block: false, c.commit(a, b): true} {
+		handover := a.NewMotion(wire.Decision{Kind: wire.HandedOver, Block: named, Change: p.ID(change), Digest: s.Digest()}, abd, nil)
+		if err := s.AttachTo(t.Context(), c.managerOf("D"), handover, h, state); err != nil {
+			t.Fatal("the scene is wrong:", err)
+		}
+		if a.NameBlock(t.Context(), handover); c.signsForD(handover, "A") != isSigned {
+			t.Errorf("for block %d, A should sign: %v", named, isSigned)
+		}
+	}
+}

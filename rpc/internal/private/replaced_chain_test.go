@@ -62,24 +62,28 @@ func TestLostDecisionAfterTheStoredHeadEnds(t *testing.T) {
 	}
 }
 
-// A restore leaves A's head without a hash. Before the next block, the others restore an older backup.
+// A restore leaves the heads of A's state and journal without a hash. Before the next block, the others restore an older backup.
 func TestReplacedChainIsNoticedAfterAnUndo(t *testing.T) {
 	t.Parallel()
-	for _, isSecond := range []bool{false, true} {
-		t.Run(fmt.Sprint("second restore: ", isSecond), func(t *testing.T) {
+	for _, rebuilds := range []bool{false, true} {
+		t.Run(fmt.Sprint("rebuilds: ", rebuilds), func(t *testing.T) {
 			t.Parallel()
 			c, a := tagsOnlyPair(t)
 			_, contract := c.private(a, 0, nil, box, "B")
 			older := c.commit(c.all()...)
 			c.set(a, 0, contract, 1, 11, "B") // is lost with the chain
 			newer := c.commit(c.all()...)
-			if isSecond {
-				c.set(a, 0, contract, 2, 5, "B") // is undone
-				c.commit(c.all()...)
-				c.goBack(newer)
-				c.wait(c.nodes["A"], newer)
-			}
+			c.set(a, 0, contract, 2, 5, "B") // is undone
+			c.commit(c.all()...)
+			c.goBack(newer)
+			c.wait(c.nodes["A"], newer)
+			store := c.stores["A"]
 			startA := c.restoreWithoutA(older)
+			if rebuilds {
+				if err := os.RemoveAll(store); err != nil {
+					t.Fatal(err)
+				}
+			}
 			b := c.nodes["B"]
 			c.wait(b, older)
 			failing, _ := c.private(b, 1, nil, []byte{0xfe}, "A")
@@ -87,11 +91,11 @@ func TestReplacedChainIsNoticedAfterAnUndo(t *testing.T) {
 			c.commit(b)
 			a = startA()
 			block := c.commit(a, b)
-			if atA, atB := c.statusAt(c.portOf(a), failing), c.statusAt(c.portOf(b), failing); atA != "" && atA != atB {
+			if atA, atB := c.statusAt(c.portOf(a), failing), c.statusAt(c.portOf(b), failing); atA != atB {
 				t.Errorf("A serves status %q, and B %q; incidents: %v", atA, atB, a.Status().Incidents)
 			}
-			if value, err := a.servedStorage(contract, common.Hash{31: 1}, block); err == nil && value != (common.Hash{}) {
-				t.Error("A serves the write of the lost chain:", value.Big())
+			if value, err := a.servedStorage(contract, common.Hash{31: 1}, block); err != nil || value != (common.Hash{}) {
+				t.Error("A refuses, or serves the write of the lost chain:", value.Big(), err)
 			}
 		})
 	}

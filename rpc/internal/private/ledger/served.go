@@ -165,10 +165,10 @@ func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
 		header, err := evm.HeaderAt(ctx, x.geth, block)
 		return err == nil && header.Hash() == hash, err
 	}
-	if isSame, err := isOnChain(x.lastServed.Number, x.lastServed.Hash); isSame || err != nil || x.lastServed.Hash == (common.Hash{}) {
+	if isSame, err := isOnChain(x.lastServed.Number, x.lastServed.Hash); isSame || err != nil {
 		return err
 	}
-	var last uint64
+	last, isReplaced := uint64(0), x.lastServed.Hash != (common.Hash{}) // without that hash, only the entries can tell
 	err := statedb.EachBackward(x.Journal.Db, statedb.Key(statedb.ServedBlockKey), statedb.UpperBound(statedb.Key(statedb.ServedBlockKey)), func(at, value []byte) (bool, error) {
 		var entry statedb.ServedBlock
 		if err := rlp.DecodeBytes(value, &entry); err != nil {
@@ -178,12 +178,12 @@ func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
 		if isSame {
 			last = binary.BigEndian.Uint64(at[1:])
 		}
+		isReplaced = isReplaced || !isSame
 		return !isSame, err
 	})
-	if err == nil {
-		err = x.promiseLostVotes(ctx, last)
-	}
-	if err != nil {
+	if err != nil || !isReplaced {
+		return err
+	} else if err := x.promiseLostVotes(ctx, last); err != nil {
 		return err
 	}
 	return x.forgetServed(last)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -291,6 +292,32 @@ func (r *Registry) IsVoidedSince(change DecidedChange) bool {
 		}
 	}
 	return false
+}
+
+// LastRevision returns the latest block in which a decision of this node has changed earlier results that a motion may rest on. Such
+// decisions are voids, answers to notices, and the handovers to the parties from which the motion takes contracts.
+func (r *Registry) LastRevision(m *wire.Motion) (last uint64) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for _, g := range r.groups {
+		for _, v := range g.voided {
+			last = max(last, v.In)
+		}
+	}
+	for _, answer := range r.answers {
+		last = max(last, answer.At.Block())
+	}
+	until := wire.Position(math.MaxUint64)
+	if change := r.changes[m.Decision.Change]; change != nil {
+		m, until = &change.Motion, change.At
+	}
+	before := m.Flagged(wire.FlagBefore)
+	for _, c := range r.changes {
+		if c.Handover != nil && c.At < until && slices.Equal(c.Motion.Flagged(wire.FlagAfter), before) {
+			last = max(last, c.Handover.At.Block())
+		}
+	}
+	return last
 }
 
 // Promise covers the votes that this node has sent, and that may not be on the chain yet.
