@@ -62,7 +62,7 @@ func TestLostDecisionAfterTheStoredHeadEnds(t *testing.T) {
 	}
 }
 
-// A restore leaves the heads of A's state and journal without a hash. Before the next block, the others restore an older backup.
+// A restore leaves A's head without a hash. Before the next block, the others restore an older backup.
 func TestReplacedChainIsNoticedAfterAnUndo(t *testing.T) {
 	t.Parallel()
 	for _, rebuilds := range []bool{false, true} {
@@ -247,4 +247,39 @@ func TestLostVoteIsWithdrawnAfterARebuildOnAReplacedChain(t *testing.T) {
 			c.wantPaidDespiteLostVote(a, paid, *offer.Motion, land)
 		})
 	}
+}
+
+// The second of two restores loses only a vote, and so no block with an entry in the journal. The voided payload then turns up.
+func TestRestoreThatLosesOnlyAVoteRaisesNoAlarm(t *testing.T) {
+	t.Parallel()
+	c, a, _, d := finalBoxes(t)
+	contract := c.boxWithSilentCheat(d)
+	paid := c.withheldWrite(contract)
+	c.commit(c.all()...)
+	older := c.commit(c.all()...)
+	offer, _ := a.Offer(wire.PartiesHash(ad))
+	c.void(a)
+	c.castByD(*offer.Motion, 100)
+	c.untilFree(a)
+	c.wantReceipt(paid, ledger.ReasonVoided, a)
+	c.takeAway("D")
+	delete(c.stores, "D")
+	newer := c.commit(c.all()...)
+	c.set(a, 0, c.contracts[2], 2, 5, "B") // is undone
+	c.commit(c.all()...)
+	c.goBack(newer)
+	c.wait(c.nodes["A"], newer)
+	store := c.stores["A"]
+	startA := c.restoreWithoutA(older)
+	if err := os.RemoveAll(store); err != nil {
+		t.Fatal(err)
+	}
+	for c.commit() <= newer {
+	}
+	a = startA()
+	c.commit(a)
+	c.deliver("D", "A")
+	c.until("the payload has run", func() bool { c.commit(a); return len(a.CurrentHolds()) == 0 })
+	c.commit(a)
+	c.wantNoAlarm(a)
 }

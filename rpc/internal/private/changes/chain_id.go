@@ -94,6 +94,14 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 	}))
 }
 
+// wasClaimed reports whether a change with tags has ever claimed the first chain id of a group for other parties.
+func (k *Keeper) wasClaimed(parties []string) bool {
+	return slices.ContainsFunc(k.Registry.ChangesFrom(0), func(d *wire.Decided) bool {
+		p := k.ProposalAt(&d.Content().Proposal)
+		return p != nil && p.MovesGroup() && !p.Concerns(parties) && k.Registry.IsSameChain(p.Group, wire.PartiesHash(parties))
+	})
+}
+
 // isSuperseded reports whether this node's copy of a group may be outdated, so that a change can bring its chain id back. That is so if
 // the group may have removed this node, and has no contracts or one of the change's.
 func (c *Changes) isSuperseded(parties []string, p *wire.Proposal) bool {

@@ -236,7 +236,7 @@ func (k *Keeper) consent(ctx context.Context, m *wire.Motion, isTrial bool) (tm.
 		err = errors.New("only its operator casts this node's votes")
 	}
 	// The checks have read the present results. The decision must end with a chain that loses what these rest on.
-	if err == nil && !m.Decision.Opens() && m.Decision.Block < k.Registry.LastRevision(m) {
+	if err == nil && !m.Decision.Opens() && m.Decision.Block < k.Registry.LastRevision(m, k.manager.LastIdentity().Keys) {
 		err = fmt.Errorf("this node's results have been revised since block %d", m.Decision.Block)
 	}
 	if err != nil || isTrial {

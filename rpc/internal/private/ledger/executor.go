@@ -3,7 +3,6 @@ package ledger
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"sync/atomic"
 	"time"
@@ -153,7 +152,7 @@ func (x *Executor) rollBack(block uint64, isNewChain bool) error {
 	if isNewChain {
 		// Undo before the decisions are forgotten: a process that is killed between the two does both again.
 		kept, err := x.lastUndecided(block)
-		if err = errors.Join(err, x.forgetServed(block)); err == nil {
+		if err == nil {
 			block, err = kept, x.undoFrom(kept+1)
 		}
 		if err != nil {

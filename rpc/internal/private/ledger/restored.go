@@ -45,7 +45,7 @@ func (x *Executor) undoAfterBackup(ctx context.Context) error {
 	}
 	number := last.Number.Uint64()
 	seen := max(x.Head.Number, x.Head.Scanned, x.Registry.Latest().Block()) // a decision reaches the disk before the head does
-	if err = cmp.Or(x.promiseLostVotes(ctx, number), x.forgetServed(number)); err == nil && seen > number {
+	if err = cmp.Or(x.promiseLostVotes(ctx, number), x.forgetServed(ctx, number)); err == nil && seen > number {
 		err = x.rollBack(min(number, x.Head.Number), true)
 	}
 	if err == nil && x.tip.Number > number {

@@ -165,10 +165,10 @@ func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
 		header, err := evm.HeaderAt(ctx, x.geth, block)
 		return err == nil && header.Hash() == hash, err
 	}
-	if isSame, err := isOnChain(x.lastServed.Number, x.lastServed.Hash); isSame || err != nil {
+	if isSame, err := isOnChain(x.lastServed.Number, x.lastServed.Hash); isSame || err != nil || x.lastServed.Hash == (common.Hash{}) {
 		return err
 	}
-	last, isReplaced := uint64(0), x.lastServed.Hash != (common.Hash{}) // without that hash, only the entries can tell
+	var last uint64
 	err := statedb.EachBackward(x.Journal.Db, statedb.Key(statedb.ServedBlockKey), statedb.UpperBound(statedb.Key(statedb.ServedBlockKey)), func(at, value []byte) (bool, error) {
 		var entry statedb.ServedBlock
 		if err := rlp.DecodeBytes(value, &entry); err != nil {
@@ -178,34 +178,37 @@ func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
 		if isSame {
 			last = binary.BigEndian.Uint64(at[1:])
 		}
-		isReplaced = isReplaced || !isSame
 		return !isSame, err
 	})
-	if err != nil || !isReplaced {
+	if err != nil {
 		return err
 	} else if err := x.promiseLostVotes(ctx, last); err != nil {
 		return err
 	}
-	return x.forgetServed(last)
+	return x.forgetServed(ctx, last)
 }
 
 // forgetServed deletes the journal's results after a block, as the chain has other blocks there now. Results of earlier blocks that
 // were written later may rest on a decision that is lost too, so they are open again.
-func (x *Executor) forgetServed(after uint64) error {
+func (x *Executor) forgetServed(ctx context.Context, after uint64) error {
 	if after >= x.lastServed.Number {
 		return nil
 	}
-	batch := x.Journal.Db.NewBatch()
+	header, err := evm.HeaderAt(ctx, x.geth, after)
+	if err != nil {
+		return err
+	}
+	kept, batch := statedb.Head{Number: after, Hash: header.Hash()}, x.Journal.Db.NewBatch()
 	defer batch.Close()
-	err := x.reopen(batch, 0, func(each statedb.ServedGroup) bool { return each.WrittenAt > after })
+	err = x.reopen(batch, 0, func(each statedb.ServedGroup) bool { return each.WrittenAt > after })
 	batch.DeleteRange(statedb.Key(statedb.ServedBlockKey, wire.Number(after+1)), statedb.UpperBound(statedb.Key(statedb.ServedBlockKey)), nil)
-	if err = errors.Join(err, statedb.Save(batch, statedb.Key(statedb.LastServedKey), statedb.Head{Number: after}, nil)); err == nil {
+	if err = errors.Join(err, statedb.Save(batch, statedb.Key(statedb.LastServedKey), kept, nil)); err == nil {
 		err = batch.Commit(pebble.Sync)
 	}
 	if err == nil {
 		x.lock.Lock()
 		defer x.lock.Unlock()
-		x.lastServed = statedb.Head{Number: after}
+		x.lastServed = kept
 	}
 	return x.Journal.Blame(err)
 }

@@ -294,9 +294,10 @@ func (r *Registry) IsVoidedSince(change DecidedChange) bool {
 	return false
 }
 
-// LastRevision returns the latest block in which a decision of this node has changed earlier results that a motion may rest on. Such
-// decisions are voids, answers to notices, and the handovers to the parties from which the motion takes contracts.
-func (r *Registry) LastRevision(m *wire.Motion) (last uint64) {
+// LastRevision returns the latest block in which a decision has changed earlier results of a node with some keys, on which a motion may
+// rest. Such decisions are voids, answers to notices, and handovers that the node has waited for. A new party vouches for no state, so
+// many handovers to it do not hinder each other.
+func (r *Registry) LastRevision(m *wire.Motion, own []string) (last uint64) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for _, g := range r.groups {
@@ -311,9 +312,14 @@ func (r *Registry) LastRevision(m *wire.Motion) (last uint64) {
 	if change := r.changes[m.Decision.Change]; change != nil {
 		m, until = &change.Motion, change.At
 	}
-	before := m.Flagged(wire.FlagBefore)
+	if !wire.Overlaps(own, m.Flagged(wire.FlagBefore)) {
+		return last
+	}
 	for _, c := range r.changes {
-		if c.Handover != nil && c.At < until && slices.Equal(c.Motion.Flagged(wire.FlagAfter), before) {
+		before := c.Motion.Flagged(wire.FlagBefore)
+		g := r.groups[wire.PartiesHash(before)]
+		hadState := wire.Overlaps(own, before) && g != nil && g.finalAt != 0 && g.finalAt < c.At.Block()
+		if c.Handover != nil && c.At < until && !hadState {
 			last = max(last, c.Handover.At.Block())
 		}
 	}
