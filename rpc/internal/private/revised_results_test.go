@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -25,15 +26,15 @@ func (c *consortium) wantHandoverOnlyForThePresent(h *statedb.Handover) {
 		if err := s.AttachTo(c.Context(), c.managerOf("D"), m, h, state); err != nil {
 			c.Fatal("the scene is wrong:", err)
 		}
-		c.wantSignedOnlyFor(latest, m)
+		c.wantSignedOnlyFor(latest, m, "A")
 	}
 }
 
-func (c *consortium) wantSignedOnlyFor(block uint64, m *wire.Motion) {
+func (c *consortium) wantSignedOnlyFor(block uint64, m *wire.Motion, party string) {
 	c.Helper()
 	c.nodes["A"].NameBlock(c.Context(), m)
-	if isSigned := c.signsForD(m, "A"); isSigned != (m.Decision.Block == block) {
-		c.Errorf("A should sign only for block %d; it signs for block %d: %v", block, m.Decision.Block, isSigned)
+	if isSigned := c.signsForD(m, party); isSigned != (m.Decision.Block == block) {
+		c.Errorf("%s should sign only for block %d; it signs for block %d: %v", party, block, m.Decision.Block, isSigned)
 	}
 }
 
@@ -140,6 +141,124 @@ func TestOpeningNamesNoBlockBeforeTheEndOfAClaim(t *testing.T) {
 	c.untilState(a, claim.Proposal, ledger.ChangeVoid)
 	latest := c.commit(a, b)
 	for _, named := range []uint64{saved, latest} {
-		c.wantSignedOnlyFor(latest, a.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: named}, ad, nil))
+		c.wantSignedOnlyFor(latest, a.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: named}, ad, nil), "A")
+	}
+}
+
+// B takes A's place in a contract of A and D. Its node would have to pause a group that it does not know.
+func TestChangeNamesNoBlockBeforeTheOpeningOfItsNewParties(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, b, bd := c.nodes["A"], c.nodes["B"], []string{"B", "D"}
+	_, contract := c.private(a, 0, nil, box, "D")
+	c.commit(c.all()...)
+	change, _ := c.propose(c.nodes["D"], withChainID(replacing("A", "B", contract)))
+	c.commit(c.all()...)
+	c.takeAway("D")
+	delete(c.stores, "D")
+	c.vote(a, 0, change, statedb.ExtensionVote(true))
+	c.vote(b, 0, change, statedb.ExtensionVote(true))
+	saved := c.commit(a, b)
+
+	opening := a.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: a.Block()}, bd, nil)
+	if a.NameBlock(t.Context(), opening); !c.signsForD(opening, "B") {
+		t.Fatal("the scene is wrong")
+	}
+	c.signedBy(opening, bd...)
+	latest := c.commit(a, b)
+
+	p := a.ProposalAt(&change)
+	for _, named := range []uint64{saved, latest} {
+		apply := a.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: named, Proposal: change, Change: p.ID(change)}, abd, nil)
+		apply.SetFlag(wire.FlagBefore, ad)
+		apply.SetFlag(wire.FlagAfter, bd)
+		apply.Decision.Attachment, _ = statedb.Attach(t.Context(), c.managerOf("D"), abd, p.Encode())
+		c.wantSignedOnlyFor(latest, apply, "B")
+	}
+}
+
+// D's offer to A claims the chain id of C and D, who add A with that id too. The offer then ends as void.
+func TestNewPartyNamesNoBlockBeforeTheEndOfAClaim(t *testing.T) {
+	t.Parallel()
+	cd := []string{"C", "D"}
+	c := newConsortium(newNetwork(t, acd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, x, d := c.nodes["A"], c.nodes["C"], c.nodes["D"]
+	_, offered := c.private(d, 0, nil, box)
+	_, contract := c.private(x, 0, nil, box, "D")
+	for _, parties := range [][]string{ad, acd} {
+		if err := a.Open(t.Context(), parties, common.Address{}); err != nil {
+			t.Fatal("the scene is wrong:", err)
+		}
+	}
+	c.commit(c.all()...)
+	sign := func(m *wire.Motion, signers ...string) bool {
+		a.NameBlock(t.Context(), m)
+		return c.signsForD(m, signers...)
+	}
+	var second []byte
+	claim := common.Address{}
+	c.delaying(func() {
+		second = c.keptRecord("C", withChainID(adding("A", contract)))
+		claim = crypto.CreateAddress(c.account(1), c.nonces[c.account(1)])
+		p := &wire.Proposal{Contracts: []common.Address{offered}, Before: []string{"D"}, Add: []string{"A"}, Group: wire.PartiesHash(cd), IsTagged: true}
+		c.sendUnchecked(d, wire.Transaction{Data: p.Encode(), Parties: ad})
+		c.commit(c.all()...)
+		c.takeAway("D")
+	})
+	ofD, err := ledger.OpenLedger(c.stores["D"], nil) // for the state of its real contract
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ofD.CloseStores()
+	delete(c.stores, "D")
+	c.vote(a, 0, claim, statedb.ExtensionVote(true))
+	p := a.ProposalAt(&claim)
+	first := a.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: c.commit(a, x), Proposal: claim, Change: p.ID(claim)}, ad, nil)
+	first.SetFlag(wire.FlagBefore, p.Before)
+	first.SetFlag(wire.FlagAfter, ad)
+	if first.Decision.Attachment, _ = statedb.Attach(t.Context(), c.managerOf("D"), ad, p.Encode()); !sign(first, "A") {
+		t.Fatal("the scene is wrong")
+	}
+	c.signedBy(first, ad...)
+	c.public(1, &wire.MarkerAddress, second)
+	saved := c.commit(a, x)
+
+	handover := func(h *statedb.Handover, state *statedb.State, digest common.Hash) *wire.Motion {
+		s := &statedb.Snapshot{State: digest}
+		m := a.NewMotion(wire.Decision{Kind: wire.HandedOver, Block: saved, Change: h.ID(h.Address), Digest: s.Digest()}, h.After(), nil)
+		if err := s.AttachTo(t.Context(), c.managerOf("D"), m, h, state); err != nil {
+			t.Fatal("the scene is wrong:", err)
+		}
+		return m
+	}
+	h, state, expected := &statedb.Handover{Proposal: p, Address: claim}, statedb.NewState(ofD.Store.Db, saved), statedb.NewState(nil, 0)
+	account, code, _ := state.ContractWithCode(offered)
+	h.EachPayload(state, func(parts any) error {
+		for _, part := range parts.([]*statedb.StatePart) {
+			expected.AddPart(part, wire.PartiesHash(ad))
+		}
+		return nil
+	})
+	kept := handover(h, state, (&statedb.Takeover{Handover: *h}).DigestOf(expected))
+	if account == nil || len(code) == 0 || !sign(kept, "A") {
+		t.Fatal("the scene is wrong")
+	}
+	address := x.Ledger.Registry.ChangesFrom(0)[0].Content().Proposal
+	h = &statedb.Handover{Proposal: x.ProposalAt(&address), Address: address, Block: saved}
+	state, done, _ := x.At(saved)
+	digest, _, _ := h.Digest(state)
+	genuine := handover(h, state, digest)
+	done()
+	end := a.NewMotion(wire.Decision{Kind: wire.HandedOver, Block: saved, Change: p.ID(claim)}, ad, nil)
+	if sign(genuine, "A") || !sign(end, "A") { // without a restore, the handovers take turns
+		t.Fatal("the scene is wrong")
+	}
+	c.signedBy(end, ad...)
+	c.untilState(a, claim, ledger.ChangeVoid)
+	latest := c.commit(a, x)
+	for _, genuine.Decision.Block = range []uint64{saved, latest} {
+		c.wantSignedOnlyFor(latest, genuine, "A")
 	}
 }

@@ -84,7 +84,7 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	if outcome, err := statedb.NewState(state.From, m.Decision.Block).Slot(address, statedb.OutcomeSlot); outcome != statedb.Approved || err != nil {
 		return cmp.Or(err, errNotApproved)
 	}
-	if wire.Overlaps(identity.Keys, p.After()) && !k.Registry.Standing(wire.PartiesHash(p.After())).IsFinal() {
+	if wire.Overlaps(identity.Keys, p.After()) && !k.Registry.Standing(wire.PartiesHash(p.After())).IsFinalAfter(m.Decision.Block) {
 		return errors.New("the new parties are no final group yet")
 	}
 	if _, isDecided := k.Registry.Change(m.Decision.Change); isDecided {

@@ -110,7 +110,7 @@ func (r *blockRun) applyDecided(h *statedb.Handover, change statedb.DecidedChang
 	case change.Handover != nil && !wire.Overlaps(change.Own, h.Before) && (followsMove || r.changing.HaveBefore(step.At, h.Proposal)):
 		step.Cause = statedb.CauseGroup // this node may have had a contract or the chain id before, and their changes must run in order
 	case needsSnapshot && change.Handover == nil:
-		step.Cause, step.Groups = statedb.CauseState, []common.Hash{wire.PartiesHash(h.After())}
+		step.Cause, step.Groups = statedb.CauseState, []common.Hash{r.State.AddGroup(h.After())}
 		// A witness needs its own result, in order to sign the snapshot.
 		if _, err := r.State.ApplyOwnCopy(h.Proposal, h.Address, change.Own); err != nil {
 			return err

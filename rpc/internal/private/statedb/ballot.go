@@ -295,8 +295,8 @@ func (r *Registry) IsVoidedSince(change DecidedChange) bool {
 }
 
 // LastRevision returns the latest block in which a decision has changed earlier results of a node with some keys, on which a motion may
-// rest. Such decisions are voids, answers to notices, and handovers that the node has waited for. A new party vouches for no state, so
-// many handovers to it do not hinder each other.
+// rest. Such decisions are voids, answers to notices, and handovers that the node has waited for. A new party vouches for no state, and
+// relies only on those that have ended a claim, so many handovers to it do not hinder each other.
 func (r *Registry) LastRevision(m *wire.Motion, own []string) (last uint64) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -312,14 +312,12 @@ func (r *Registry) LastRevision(m *wire.Motion, own []string) (last uint64) {
 	if change := r.changes[m.Decision.Change]; change != nil {
 		m, until = &change.Motion, change.At
 	}
-	if !wire.Overlaps(own, m.Flagged(wire.FlagBefore)) {
-		return last
-	}
+	vouches := wire.Overlaps(own, m.Flagged(wire.FlagBefore))
 	for _, c := range r.changes {
 		before := c.Motion.Flagged(wire.FlagBefore)
 		g := r.groups[wire.PartiesHash(before)]
 		hadState := wire.Overlaps(own, before) && g != nil && g.finalAt != 0 && g.finalAt < c.At.Block()
-		if c.Handover != nil && c.At < until && !hadState {
+		if c.Handover != nil && c.At < until && !hadState && (vouches || c.Handover.Content().Digest == common.Hash{}) {
 			last = max(last, c.Handover.At.Block())
 		}
 	}
