@@ -9,6 +9,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // beforeCheckpoint returns a box of A and B, whose group has its secret and no checkpoint yet. Their payloads are slow until finish is
@@ -105,4 +106,22 @@ func TestForgedPastGivesAFinalHashNoOtherReceipt(t *testing.T) {
 	deliver()
 	c.wantValue(contract, 0, 5, a, b)
 	c.wantSameSuccess(served, g.Path(), hash)
+}
+
+// A forged handover can reach two honest parties in different blocks. Their digests of those blocks then differ for good.
+func TestCheckpointEndsEarlierDifferences(t *testing.T) {
+	t.Parallel()
+	c, contract, finish := beforeCheckpoint(t)
+	claim := func(block uint64) {
+		c.edit("A", func(m *fakeManager) {
+			m.digests = append(m.digests, tm.Digest{Contract: contract, Block: block, Digest: common.Hash{1}, Party: "B"})
+		})
+		c.until("A stops the contract", func() bool { return len(c.nodes["A"].Status().Stopped) == 1 })
+	}
+	claim(1)
+	finish()
+	if stopped := c.nodes["A"].Status().Stopped; len(stopped) > 0 {
+		t.Error("the final group's contract is still stopped:", stopped)
+	}
+	claim(c.commit(c.all()...))
 }

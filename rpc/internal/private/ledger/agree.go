@@ -14,6 +14,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -272,11 +273,14 @@ func (a *Agreement) counts(contract common.Address, party string) bool {
 	return a.recovery.isMember(party) && (!isKnown || slices.Contains(parties, party) && a.isParty(contract))
 }
 
-// stopped returns those of some claims that stop their contracts.
+// stopped returns those of some claims that stop their contracts. A checkpoint ends the differences before it, as all parties have
+// signed its state, and may have got there in different blocks.
 func (a *Agreement) stopped(claims iter.Seq[*claim]) []Stopped {
 	found := []Stopped{}
 	for claim := range claims {
-		if a.disputed[claim] && a.counts(claim.contract, claim.party) {
+		if !a.disputed[claim] || !a.counts(claim.contract, claim.party) {
+			continue
+		} else if g := a.Registry.Standing(wire.PartiesHash(a.Contracts[claim.contract])); !g.IsFinal() || claim.block > g.Cutoff {
 			found = append(found, Stopped{claim.contract, claim.block, claim.party})
 		}
 	}
