@@ -45,6 +45,8 @@ class Affected:
     """Errors of other nodes, whose contracts are unknown."""
     removal_warnings: tuple[str, ...] = ()
     """Effects of the node's removal on the contracts' links and chain ids."""
+    handovers: tuple[str, ...] = ()
+    """Approved changes of the node whose contracts have not been handed over yet."""
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -75,6 +77,11 @@ class Affected:
             notify(f"{label} is the only party of {counted(alone)}, which the network loses")
         for warning in self.removal_warnings if action == "remove" else ():
             notify(warning)
+        for address in self.handovers if action == "deny" else ():
+            notify(
+                f"the approved change {address} now ends without {label}, which can get other results if it is allowed "
+                "again; if it is honest, let the change end first"
+            )
         for error in self.unreachable:
             notify(f"further private contracts may be affected: {error}")
 
@@ -117,7 +124,12 @@ async def affected_contracts(network: OpenNetwork, name: str) -> Affected:
     except NodeError as error:
         return Affected(name, unreachable=(error.message,))
     errors = tuple(error for other, error in overview.unreachable.items() if other != name)
-    return Affected(name, tuple(_contracts_of(overview, name)), errors, warnings)
+    handovers = tuple(
+        each.address
+        for each in overview.proposals.values()
+        if each.state == "approved" and any(party.name == name for party in (*each.before, *each.after))
+    )
+    return Affected(name, tuple(_contracts_of(overview, name)), errors, warnings, handovers)
 
 
 @dataclass(frozen=True)

@@ -37,6 +37,16 @@ async def test_contracts_of_a_stopped_node_are_found_at_the_other_parties(bank: 
     assert notes[1:] == ["further private contracts may be affected: node4: cannot be reached"]
 
 
+async def test_denial_names_a_change_that_would_end_without_the_node(bank: FakeParties) -> None:
+    bank.when_approved = "approved"
+    change = bank.propose("node2", {"contracts": [bank.deploy("node2")], "add": [bank.keys["node1"]]})["address"]
+    bank.vote("node1", change, True)
+    for name, count in (("node2", 1), ("node3", 0)):
+        notes = []
+        (await affected_contracts(bank.platform.open(), name)).announce("deny", notes.append)
+        assert sum(f"the approved change {change} now ends without" in note for note in notes) == count
+
+
 async def test_contracts_are_unknown_if_no_node_answers(bank: FakeParties) -> None:
     bank.deploy("node1", "node2")
     bank.platform.clients.clear()
