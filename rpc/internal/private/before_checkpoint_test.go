@@ -125,3 +125,14 @@ func TestCheckpointEndsEarlierDifferences(t *testing.T) {
 	}
 	claim(c.commit(c.all()...))
 }
+
+// The parties void the lost state of their checkpoint, and an old payload then reaches only A.
+func TestVoidedCheckpointEndsNoDifference(t *testing.T) {
+	t.Parallel()
+	c, _, deliver, loseAndVoid := checkpointToLose(t)
+	loseAndVoid()
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.edit("A", func(m *fakeManager) { m.withheld = []string{"B"} })
+	deliver()
+	c.until("a party stops the contract", func() bool { c.commit(a, b); return len(a.Status().Stopped)+len(b.Status().Stopped) > 0 })
+}

@@ -273,14 +273,19 @@ func (a *Agreement) counts(contract common.Address, party string) bool {
 	return a.recovery.isMember(party) && (!isKnown || slices.Contains(parties, party) && a.isParty(contract))
 }
 
-// stopped returns those of some claims that stop their contracts. A checkpoint ends the differences before it, as all parties have
-// signed its state, and may have got there in different blocks.
+// isBeforeCheckpoint reports whether a checkpoint has ended a claim. All parties have signed its state, and may have got there in
+// different blocks. One that they have voided fixes nothing.
+func (a *Agreement) isBeforeCheckpoint(c *claim) bool {
+	group := wire.PartiesHash(a.Contracts[c.contract])
+	cutoff := a.Registry.Standing(group).Cutoff
+	return cutoff != 0 && c.block <= cutoff && !a.Registry.Ballot(group, nil).IsVoid(wire.PositionOf(cutoff, wire.LastStep))
+}
+
+// stopped returns those of some claims that stop their contracts.
 func (a *Agreement) stopped(claims iter.Seq[*claim]) []Stopped {
 	found := []Stopped{}
 	for claim := range claims {
-		if !a.disputed[claim] || !a.counts(claim.contract, claim.party) {
-			continue
-		} else if g := a.Registry.Standing(wire.PartiesHash(a.Contracts[claim.contract])); !g.IsFinal() || claim.block > g.Cutoff {
+		if a.disputed[claim] && a.counts(claim.contract, claim.party) && !a.isBeforeCheckpoint(claim) {
 			found = append(found, Stopped{claim.contract, claim.block, claim.party})
 		}
 	}

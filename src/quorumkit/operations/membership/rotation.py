@@ -208,8 +208,11 @@ def _needs_approval(nodes: OpenNetwork, key: KeyKind, *, stolen: bool) -> bool:
 
 async def _check_no_handover(nodes: OpenNetwork, name: str, *, stolen: bool, notify: Notify) -> None:
     """Raises NodeError while contracts are on their way to the present TM key, unless that key is stolen. Nobody hands
-    them to a former key, so they would stay paused on this node."""
-    for hold in (await private_status(nodes, name)).get("held") or ():
+    them to a former key, so they would stay paused on this node. Names the decisions that would go on without it."""
+    status = await private_status(nodes, name)
+    for text in status.get("failing") or ():
+        notify(f"once {nodes.label(name)} has a new key, the other parties can end this without its check: {text}")
+    for hold in status.get("held") or ():
         if hold["cause"] == "state":
             text = f"{nodes.label(name)} cannot get these contracts once it has a new key: {hold['text']}"
             if not stolen:

@@ -207,10 +207,11 @@ def test_tm_key_is_finished_when_the_parties_have_approved(create, monkeypatch):
     monkeypatch.setattr(hand_over, "update_parties", AsyncMock(side_effect=results))
     monkeypatch.setattr(rotation, "_party_decisions", AsyncMock(return_value=[decision]))
     held = [{"cause": "state", "text": "the contracts are on their way"}]
-    monkeypatch.setattr(rotation, "private_status", AsyncMock(return_value={"held": held}))
+    monkeypatch.setattr(rotation, "private_status", AsyncMock(return_value={"held": held, "failing": ["it fails"]}))
     assert "are on their way" in world.run(None, "keys rotate node2 --key tm", code=1)
     assert "are on their way" in world.run(None, "keys rotate node2 --key tm --stolen --dry-run")
     held.clear()
+    assert "without its check: it fails" in world.run(None, "keys rotate node2 --key tm --dry-run")
     assert "is approved by node3" in world.run(None, "keys rotate node2 --key tm --dry-run")
     assert "still have the old key: node3 is away" in world.run(None, "keys rotate node2 --key tm", code=3)
     assert "votes approve parties-abababababab" in world.run(None, "keys rotate node2 --key tm", code=3)
