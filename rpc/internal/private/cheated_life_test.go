@@ -651,8 +651,13 @@ func (l *life) checkGuard() {
 	block := l.commit(l.honest()...)
 	l.wantReceipt(marker, "", l.nodes["A"])
 	a := l.damageLastPayload("A", write(3, 2))
-	l.until("the node has run all its groups", func() bool { return len(a.CurrentHolds()) == 0 })
-	if incidents := l.incidents(a); len(incidents) != 1 || incidents[0].Block != block {
+	var incidents []statedb.Incident
+	// A late payload without a tag can make the node run its blocks once more. It is syncing then, and the guard checks afterwards.
+	l.until("the guard has stopped a group", func() bool {
+		incidents = l.incidents(a)
+		return len(incidents) > 0 && len(a.CurrentHolds()) == 0
+	})
+	if len(incidents) != 1 || incidents[0].Block != block {
 		l.Errorf("the guard has not named block %d: %v", block, incidents)
 	}
 }
