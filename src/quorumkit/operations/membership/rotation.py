@@ -12,7 +12,7 @@ import time
 from dataclasses import dataclass, replace
 from typing import Any
 
-from quorumkit.errors import METHOD_NOT_FOUND, NodeError, QuorumkitError, RpcError, UsageError, WaitTimeoutError
+from quorumkit.errors import METHOD_NOT_FOUND, NodeError, NotRunningError, QuorumkitError, RpcError, UsageError, WaitTimeoutError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.device_key import device_keys
 from quorumkit.model.rotation import IN_FILE, VALIDATOR_CHANGES, KeyKind, Rotation
@@ -209,7 +209,14 @@ def _needs_approval(nodes: OpenNetwork, key: KeyKind, *, stolen: bool) -> bool:
 async def _check_no_handover(nodes: OpenNetwork, name: str, *, stolen: bool, notify: Notify) -> None:
     """Raises NodeError while contracts are on their way to the present TM key, unless that key is stolen. Nobody hands
     them to a former key, so they would stay paused on this node. Names the decisions that would go on without it."""
-    status = await private_status(nodes, name)
+    try:
+        status = await private_status(nodes, name)
+    except (NotRunningError, RpcError) as error:
+        text = f"{nodes.label(name)} does not say whether contracts are on their way to its TM key: {error.message}"
+        if not stolen:
+            raise NodeError(text, hint="repeat the command when `quorumkit private list` answers") from error
+        notify(text)
+        return
     for text in status.get("failing") or ():
         notify(f"once {nodes.label(name)} has a new key, the other parties can end this without its check: {text}")
     for hold in status.get("held") or ():

@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from quorumkit.engines.bft.keys import VALIDATOR
+from quorumkit.errors import NotRunningError
 from quorumkit.model.rotation import Rotation
 from quorumkit.operations.governance.voting import Decision
 from quorumkit.operations.membership import hand_over, rotation
@@ -206,6 +207,9 @@ def test_tm_key_is_finished_when_the_parties_have_approved(create, monkeypatch):
     monkeypatch.setattr(rotation, "affected_contracts", AsyncMock(return_value=affected))
     monkeypatch.setattr(hand_over, "update_parties", AsyncMock(side_effect=results))
     monkeypatch.setattr(rotation, "_party_decisions", AsyncMock(return_value=[decision]))
+    monkeypatch.setattr(rotation, "private_status", AsyncMock(side_effect=NotRunningError("no answer")))
+    assert "on their way to its TM key: no answer" in world.run(None, "keys rotate node2 --key tm", code=1)
+    assert "on their way to its TM key: no answer" in world.run(None, "keys rotate node2 --key tm --stolen --dry-run")
     held = [{"cause": "state", "text": "the contracts are on their way"}]
     monkeypatch.setattr(rotation, "private_status", AsyncMock(return_value={"held": held, "failing": ["it fails"]}))
     assert "are on their way" in world.run(None, "keys rotate node2 --key tm", code=1)
