@@ -49,6 +49,38 @@ func (c *consortium) openWithoutCheckpoint(d *Node, others []string) {
 	}
 }
 
+// The group has a secret and no checkpoint. D ends A's first vote while a longer one is on its way, so nothing has run despite that.
+func TestSecondVoteBeforeACheckpointReportsNothing(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, ad...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, group := c.nodes["A"], wire.PartiesHash(ad)
+	c.takeAway("D")
+	d := c.node("D", t.TempDir())
+	defer d.Close()
+	c.openWithoutCheckpoint(d, []string{"A"})
+	c.commit(a)
+	voteOnNextMarker := func() (vote wire.Motion, land func()) {
+		hash, secret := make([]byte, tm.HashBytes), a.Ledger.Registry.Standing(group).Key
+		c.public(1, &wire.MarkerAddress, secret.Tagged(hash, wire.MarkerInput(hash, c.account(1), c.nonces[c.account(1)])))
+		c.commit(a)
+		offer, _ := a.Offer(group)
+		return *offer.Motion, c.voteInPool(a)
+	}
+	short, landShort := voteOnNextMarker()
+	long, landLong := voteOnNextMarker()
+	c.castByD(short, 100)
+	landShort()
+	c.commit(a)
+	c.until("the first vote has ended", func() bool { return a.CurrentHolds()[group].At == long.Decision.Span.Last })
+	landLong()
+	c.castByD(long, 101)
+	c.untilFree(a)
+	if incidents := a.Status().Incidents; len(incidents) > 0 || a.Backlog().Rewinds > 0 {
+		t.Errorf("the node has undone blocks %d times, and reports %+v", a.Backlog().Rewinds, incidents)
+	}
+}
+
 // D opens a group with each set of the five other members, and answers no request for a checkpoint. It is no party of any contract.
 func TestStrangerCannotKeepOtherGroupsPaused(t *testing.T) {
 	t.Parallel()

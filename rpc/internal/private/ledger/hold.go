@@ -28,8 +28,7 @@ func (all waitingChanges) Precede(p *wire.Proposal) bool {
 // account's own creation wins if it shows that the witnesses have lied; see State.IsInvented.
 func (all waitingChanges) MayTake(a common.Address, t *wire.Transaction) bool {
 	return slices.ContainsFunc(all, func(change FirstWait) bool {
-		remaining := wire.Without(change.Before, wire.Without(change.Before, change.After...)...)
-		return change.Names(a) && !change.IsNotice() && !statedb.Refutes(t, a, remaining)
+		return change.Names(a) && !change.IsNotice() && !statedb.Refutes(t, a, wire.Shared(change.Before, change.After))
 	})
 }
 

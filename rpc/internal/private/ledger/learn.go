@@ -110,11 +110,14 @@ func (x *Executor) hasRunDespite(d *wire.Decided) (hasRun bool, err error) {
 	}
 	if h, isHeld := x.holds[group]; isHeld && h.At <= span.First {
 		return false, nil
-	} else if !x.Registry.Standing(group).NeedsTagsIn(span.First.Block()) {
-		return true, nil // only the receipts of tagged transactions name their group
-	}
-	if isWide {
+	} else if isWide {
 		span.Last = wire.PositionOf(x.Head.Number, wire.LastStep)
+	}
+	// A checkpoint has no receipt, and only the receipts of tagged transactions name their group.
+	cutoff := x.Registry.Standing(group).Cutoff
+	untagged, err := untaggedMarkers(x.Store.Db, group, span.First.Block()-1, span.Last.Block(), 1)
+	if len(untagged) > 0 || cutoff > 0 && span.Has(wire.PositionOf(cutoff, wire.LastStep)) || err != nil {
+		return true, err
 	}
 	err = x.Store.Records(span.Last.Block(), func(block uint64, found *statedb.StoredBlock) (bool, error) {
 		hasRun = slices.ContainsFunc(found.Receipts, func(r *wire.Receipt) bool {

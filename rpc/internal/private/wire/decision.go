@@ -192,9 +192,7 @@ type Publisher func(ctx context.Context, data []byte, spared common.Address) (co
 func (d *Decided) IsNotice() bool { return d.Content().Kind == ApplyVote && !d.IsOwn() }
 
 // Authors returns the parties that have signed a change, and that had its contracts.
-func (d *Decided) Authors() []string {
-	return slices.DeleteFunc(d.Motion.Flagged(FlagBefore), func(party string) bool { return !slices.Contains(d.Signers, party) })
-}
+func (d *Decided) Authors() []string { return Shared(d.Motion.Flagged(FlagBefore), d.Signers) }
 
 // Number returns a number as eight bytes that sort as the numbers do.
 func Number(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

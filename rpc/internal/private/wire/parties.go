@@ -37,6 +37,9 @@ func Without[T comparable](keys []T, excluded ...T) []T {
 	return slices.DeleteFunc(slices.Clone(keys), func(key T) bool { return slices.Contains(excluded, key) })
 }
 
+// Shared returns those of some keys that a second list has too.
+func Shared(keys, others []string) []string { return Without(keys, Without(keys, others...)...) }
+
 // IsSet reports whether keys are well formed and sorted, and have no duplicates.
 func IsSet(keys []string) bool {
 	return slices.Equal(keys, Union(keys)) && !slices.ContainsFunc(keys, isMalformedKey)
