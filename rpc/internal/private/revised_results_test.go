@@ -14,14 +14,14 @@ import (
 // A node checks a motion against its present results. If it signed for a block from before a decision that these rest on, the cheat D
 // could publish the motion on a restored chain that has lost that decision.
 
-// wantHandoverOnlyForThePresent has D ask A to sign a handover to A, B and D, for the change's block and for the latest one.
-func (c *consortium) wantHandoverOnlyForThePresent(h *statedb.Handover) {
+// wantHandoverOnlyForThePresent has D ask A to sign a handover to A, B and D, for an earlier block and for the latest one.
+func (c *consortium) wantHandoverOnlyForThePresent(h *statedb.Handover, earlier uint64) {
 	a, latest := c.nodes["A"], c.commit(c.all()...)
 	state, done, _ := a.At(h.Block)
 	defer done()
 	digest, _, _ := h.Digest(state)
 	s := &statedb.Snapshot{State: digest}
-	for _, named := range []uint64{h.Block, latest} {
+	for _, named := range []uint64{earlier, latest} {
 		m := a.NewMotion(wire.Decision{Kind: wire.HandedOver, Block: named, Change: h.ID(h.Address), Digest: s.Digest()}, abd, nil)
 		if err := s.AttachTo(c.Context(), c.managerOf("D"), m, h, state); err != nil {
 			c.Fatal("the scene is wrong:", err)
@@ -38,9 +38,15 @@ func (c *consortium) wantSignedOnlyFor(block uint64, m *wire.Motion, party strin
 	}
 }
 
-// D withholds a write just before the change that adds B, and A and D void it. A handover that named a block from before that vote would
-// outlast a restore that loses the vote, and B would then get the state without the write, which A runs after all.
-func TestHandoverNamesNoBlockBeforeTheVoidThatItRestsOn(t *testing.T) {
+// D withholds a write just before the change that adds B, and A votes to void it. A handover that named a block from before the end of
+// that vote would outlast a restore that loses the end. The vote could then end the other way, and B would get another state than A has.
+func TestHandoverNamesNoBlockBeforeTheEndOfAVote(t *testing.T) {
+	t.Parallel()
+	t.Run("void", func(t *testing.T) { testHandoverAfterAVote(t, ledger.ReasonVoided) })
+	t.Run("withdrawal", func(t *testing.T) { testHandoverAfterAVote(t, "") })
+}
+
+func testHandoverAfterAVote(t *testing.T, reason string) {
 	t.Parallel()
 	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
 	c.awaitTagsOnly(c.all()...)
@@ -67,15 +73,18 @@ func TestHandoverNamesNoBlockBeforeTheVoidThatItRestsOn(t *testing.T) {
 
 	offer, _ := a.Offer(wire.PartiesHash(ad))
 	c.void(a)
-	c.castByD(*offer.Motion, 1)
-	c.commit(a, b)
-	c.until("A is free", func() bool { return len(a.CurrentHolds()) == 0 })
-	c.wantReceipt(paid, ledger.ReasonVoided, a)
+	whileOpen := c.commit(a, b)
+	if reason == ledger.ReasonVoided {
+		c.castByD(*offer.Motion, 1)
+	} else {
+		c.deliver("D", "A")
+	}
+	c.until("A is free", func() bool { c.commit(a, b); return len(a.CurrentHolds()) == 0 })
+	c.wantReceipt(paid, reason, a)
 
 	p := a.ProposalAt(&change)
 	decided, _ := a.Ledger.Registry.Change(p.ID(change))
-	h := &statedb.Handover{Proposal: p, Address: change, Block: decided.At.Block()}
-	c.wantHandoverOnlyForThePresent(h)
+	c.wantHandoverOnlyForThePresent(&statedb.Handover{Proposal: p, Address: change, Block: decided.At.Block()}, whileOpen)
 }
 
 // A transaction of A and D reads a contract that D is handing to a wider group, and writes to a deal, to which B is then added.
@@ -111,7 +120,7 @@ func TestHandoverNamesNoBlockBeforeThatOfAWiderGroup(t *testing.T) {
 	c.wantReceipt(paid, "", a)
 
 	h := &statedb.Handover{Proposal: a.ProposalAt(&change.Proposal), Address: change.Proposal, Block: saved}
-	c.wantHandoverOnlyForThePresent(h)
+	c.wantHandoverOnlyForThePresent(h, saved)
 }
 
 // D hands a contract to A and B with the chain id of A and D. It keeps that handover, and ends the change as void.

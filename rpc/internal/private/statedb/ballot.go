@@ -295,14 +295,18 @@ func (r *Registry) IsVoidedSince(change DecidedChange) bool {
 }
 
 // LastRevision returns the latest block in which a decision has changed earlier results of a node with some keys, on which a motion may
-// rest. Such decisions are voids, answers to notices, and handovers that the node has waited for. A new party vouches for no state, and
-// relies only on those that have ended a claim, so many handovers to it do not hinder each other.
+// rest. Such decisions are voids, the node's own votes, which withdraw its earlier ones, answers to notices, and handovers that the node
+// has waited for. A new party vouches for no state, and relies only on those that have ended a claim, so many handovers to it do not
+// hinder each other.
 func (r *Registry) LastRevision(m *wire.Motion, own []string) (last uint64) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for _, g := range r.groups {
 		for _, v := range g.voided {
 			last = max(last, v.In)
+		}
+		for _, own := range g.cast {
+			last = max(last, own.at.Block())
 		}
 	}
 	for _, answer := range r.answers {
