@@ -48,14 +48,25 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 		}
 	}
 	// A new party cannot check the origin, but it can tell if that belongs to one of its own groups.
+	return c.checkClaim(identity, p, func(g statedb.Lineage, _ []string) bool { return g == statedb.GroupBefore(p) })
+}
+
+// checkClaim refuses a move whose chain id has ended on this node, or belongs to one of its groups that cannot give way.
+func (c *Changes) checkClaim(identity *tm.Identity, p *wire.Proposal, givesWay func(g statedb.Lineage, parties []string) bool) error {
 	state, done := c.LatestState()
 	defer done()
-	return c.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
-		if g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
-			return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(parties))
+	err := c.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
+		if !givesWay(g, parties) && !c.isSuperseded(parties, p) {
+			return fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(parties))
 		}
 		return nil
 	})
+	if err != nil || wire.Overlaps(identity.Keys, p.Before) {
+		return err
+	}
+	now, release := c.Inspect() // after the groups, as the id may end meanwhile
+	defer release()
+	return now.CheckNotDisplaced(p.Group)
 }
 
 // checkUnclaimed refuses to open a group whose chain id a dishonest member has given to other parties, with a change that this node
