@@ -216,24 +216,3 @@ func (c *consortium) overtakeMove(moving, staying common.Address) []byte {
 	c.backUp("A")
 	return kept
 }
-
-// A and B have run a signed transaction, and a change has then brought them another chain id. D claims their former one, with which that
-// transaction could run again, and its signer's next contract would get a used address on A alone.
-func TestDisplacedChainIDCannotBeClaimed(t *testing.T) {
-	t.Parallel()
-	c := newConsortium(newNetwork(t, allParties...).upgrade(), 0)
-	c.awaitTagsOnly(c.all()...)
-	a, d := c.nodes["A"], c.nodes["D"]
-	c.signedCounter(a, ab)
-	_, arriving := c.private(a, 0, nil, box)
-	_, offered := c.private(d, 0, nil, box)
-	c.commit(c.all()...)
-	c.change(c.nodes, "A", withChainID(adding("B", arriving)))
-
-	c.claimOn("D", wire.PartiesHash(ab))
-	claim, _ := c.propose(d, withChainID(wire.ChangeRequest{Contracts: []common.Address{offered}, Add: ac}))
-	c.commit(c.all()...)
-	vote := &wire.Transaction{From: c.account(0), Nonce: c.nonces[c.account(0)], To: &claim, Data: statedb.ExtensionVote(true), Gas: 1e6}
-	_, err := a.deliverNow(c.Context(), vote, "", nil)
-	c.wantError(err, "a chain id that has ended")
-}

@@ -47,29 +47,6 @@ func (i inspection) CheckCheckpoints(origin common.Hash) error {
 	return nil
 }
 
-// CheckNotDisplaced refuses the claim of a chain id that has ended, as a change with tags has brought its last group another one. The
-// transactions that were signed for it could run again, and its range of nonces would give the addresses of that group's contracts.
-func (i inspection) CheckNotDisplaced(origin common.Hash) error {
-	last, err := i.of.Registry.LastTenure(i.State, origin)
-	if last.IsOpen || err != nil {
-		return err
-	}
-	isDisplaced := false
-	for _, d := range i.of.Registry.StepsIn(last.Until) {
-		p := i.Extensions[d.Content().Proposal] // nil for a notice
-		effect, err := i.State.Read(statedb.Key(statedb.EffectKey, d.Content().Change[:]))
-		mayHaveMoved := common.BytesToHash(effect) == statedb.Applied && (p == nil || p.MovesGroup())
-		if err != nil || mayHaveMoved && wire.PartiesHash(d.Motion.Flagged(wire.FlagBefore)) == last.Group {
-			return err
-		}
-		isDisplaced = isDisplaced || wire.PartiesHash(d.Motion.Flagged(wire.FlagAfter)) == last.Group
-	}
-	if isDisplaced {
-		return fmt.Errorf("the change claims a chain id that has ended in block %d: propose it again with --new-chain-id", last.Until)
-	}
-	return nil
-}
-
 // A Promise is an approved change with tags that has not run, and would give a chain id to a group of this node. Any of its parties can
 // have kept its signed decisions back, and publish them even after it has left the network.
 type Promise struct {

@@ -44,12 +44,6 @@ func (r *Registry) claims(s *State, origin common.Hash) ([]Tenure, error) {
 	return r.claimsOf(s, r.chainIDOf(origin), append(wire.Without(r.Opened(), origin), origin)) // an origin is the hash of its first parties, if of any
 }
 
-// LastTenure returns the latest tenure of an origin's chain id up to a state. It is open if this node knows nothing of the id.
-func (r *Registry) LastTenure(s *State, origin common.Hash) (Tenure, error) {
-	all, err := r.claims(s, origin)
-	return all[0], err
-}
-
 // claimsOf is claims for a chain id. Some groups may have had it without a change.
 func (r *Registry) claimsOf(s *State, chainID uint64, groups []common.Hash) ([]Tenure, error) {
 	var all []Tenure
