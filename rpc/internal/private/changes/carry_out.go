@@ -13,6 +13,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // ChangeTasks returns a task for each approved change of parties that lacks a decision.
@@ -139,13 +140,15 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 			return err
 		}
 	}
-	err := k.Changes.checkClaim(identity, p, func(g statedb.Lineage, parties []string) bool {
-		return p.Concerns(parties) || isAbandoned(identity, g, parties, k.Size(g.Parties))
+	state, done := k.LatestState()
+	defer done()
+	return k.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
+		isGone := k.Changes.isSuperseded(parties, p) || isAbandoned(identity, g, parties, k.Size(g.Parties))
+		if !p.Concerns(parties) && !isGone {
+			return localError{fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(parties))}
+		}
+		return nil
 	})
-	if err != nil {
-		return localError{err}
-	}
-	return nil
 }
 
 // checkNoneComing lets the handovers of one address or chain id take turns, in the order of their changes. A party can keep this

@@ -48,30 +48,14 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 		}
 	}
 	// A new party cannot check the origin, but it can tell if that belongs to one of its own groups.
-	return c.checkClaim(identity, p, func(g statedb.Lineage, _ []string) bool { return g == statedb.GroupBefore(p) })
-}
-
-// checkClaim refuses a move whose chain id belongs to a group of this node, or has ended there, unless that group gives way. The
-// transactions that were signed for the id could run again, and its range of nonces would give the addresses of that group's contracts.
-func (c *Changes) checkClaim(identity *tm.Identity, p *wire.Proposal, givesWay func(g statedb.Lineage, parties []string) bool) error {
 	state, done := c.LatestState()
 	defer done()
-	check := func(g statedb.Lineage, parties []string) error {
-		if givesWay(g, parties) || c.isSuperseded(parties, p) {
-			return nil
+	return c.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
+		if g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
+			return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(parties))
 		}
-		return fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(parties))
-	}
-	if err := c.Registry.EachClaimant(state, identity.Keys, p.Group, check); err != nil || wire.Overlaps(identity.Keys, p.Before) {
-		return err
-	}
-	former, err := state.DisplacedFrom(p.Group)
-	if former == nil {
-		return err
-	} else if err := check(statedb.Lineage{Parties: wire.PartiesHash(former), Origin: p.Group}, former); err != nil {
-		return fmt.Errorf("%w, which has ended", err)
-	}
-	return nil
+		return nil
+	})
 }
 
 // checkUnclaimed refuses to open a group whose chain id a dishonest member has given to other parties, with a change that this node

@@ -1,7 +1,6 @@
 package statedb
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -192,12 +191,8 @@ func (s *State) moveGroup(p *wire.Proposal, address common.Address, own []string
 		return nil
 	}
 	after := GroupAfter(p)
-	displaced, err := s.Group(after.Parties)
-	if err = cmp.Or(err, s.giveOrigin(after, p)); err != nil {
+	if err := s.giveOrigin(after, p); err != nil {
 		return err
-	} else if p.IsTagged {
-		s.Changes[string(Key(DisplacedKey, displaced.Origin[:]))] = after.Parties[:]
-		s.SetFlag(Key(DisplacedKey, after.Origin[:]), false)
 	}
 	for _, each := range nonces {
 		present, err := s.Read(after.NonceKey(each.Account))
@@ -209,15 +204,6 @@ func (s *State) moveGroup(p *wire.Proposal, address common.Address, own []string
 		}
 	}
 	return nil
-}
-
-// DisplacedFrom returns the parties whose origin has ended, as another one has come to them. It returns nil for any other origin.
-func (s *State) DisplacedFrom(origin common.Hash) ([]string, error) {
-	parties, err := s.Read(Key(DisplacedKey, origin[:]))
-	if len(parties) == 0 {
-		return nil, err
-	}
-	return s.Parties(common.Hash(parties))
 }
 
 // EachGroup visits the groups of all sets of parties that the store knows, and that have one of these keys.

@@ -16,7 +16,6 @@ const (
 
 	// These have versions too, but belong to no contract's digest.
 	OriginKey    = 'g' // hash of parties, block: origin of their group, if that is not this hash
-	DisplacedKey = 'D' // origin, block: hash of the parties that had it until a change with tags brought them another
 	NonceKey     = 'n' // see Lineage.noncePrefix, account, block: next nonce of the account's signed transactions
 	AliasKey     = 'h' // hash that a signer computed, block: hash of the transaction on the chain; see AdmitSigned
 	LeftKey      = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
