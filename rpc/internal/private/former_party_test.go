@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm/program"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -131,8 +132,7 @@ func TestStrangerTakesNoPastOfAChild(t *testing.T) {
 
 // keptWithoutMove is keptRecord for a change that leaves the chain id where it is.
 func (c *consortium) keptWithoutMove(request wire.ChangeRequest) []byte {
-	request.KeepChainID = new(bool)
-	return c.keptRecord("A", request)
+	return c.keptRecord("A", withoutMove(request))
 }
 
 // wantUnpaused has A write to a contract without D. The last node must then serve it, and another one of its group.
@@ -233,4 +233,48 @@ func TestAnotherArrivalTakesNoPastOfAChild(t *testing.T) {
 			}
 		})
 	}
+}
+
+func withoutMove(request wire.ChangeRequest) wire.ChangeRequest {
+	request.KeepChainID = new(bool)
+	return request
+}
+
+// D offers A a contract that it really has, and keeps the record of that change until the contract has gone to A and B. The handover
+// would take effect in the record's block, and undo their writes since. So A must refuse it even after it has left the contract.
+func TestHandoverUndoesNoWriteOfAContractThatTheNodeHasLeft(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
+	_, contract := c.private(d, 0, nil, box)
+	c.commit(c.all()...)
+	change, _ := c.propose(d, withoutMove(adding("A", contract)))
+	c.commit(c.all()...)
+	var kept []byte
+	c.delaying(func() {
+		c.vote(a, 0, change, statedb.ExtensionVote(true))
+		c.commit(c.all()...)
+		kept = c.delayedRecord(a, func(d *wire.Decision) bool { return d.Proposal == change })
+		c.untilDelayed(2) // both nodes have had their turn
+	})
+	c.change(map[string]*Node{"B": b, "D": d}, "D", withoutMove(replacing("D", "B", contract)))
+	c.takeAway("D")
+	c.change(c.nodes, "B", withoutMove(adding("A", contract)))
+	if _, isDecided := a.Ledger.Registry.Change(a.ProposalAt(&change).ID(change)); isDecided {
+		t.Fatal("the scene is wrong: the record was not kept")
+	}
+	c.public(1, &wire.MarkerAddress, kept)
+	c.commit(a, b)
+
+	paid := c.set(b, 0, contract, 0, 42, "A")
+	c.commit(a, b)
+	c.wantReceipt(paid, "", a, b)
+	c.change(c.nodes, "B", withoutMove(removing("A", contract)))
+	if c.signsForD(c.handoverByD(a, change, []byte{0}, 1), "A") {
+		t.Error("A signs the handover")
+	}
+	c.edit("D", hasLeft, a, b)
+	c.untilState(a, change, ledger.ChangeVoid)
+	c.wantReceipt(paid, "", a, b)
 }

@@ -271,6 +271,11 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 		if err := cmp.Or(k.checkNoneComing(change, p), k.checkNotTaken(p)); err != nil { // it may have come since the change
 			return err
 		}
+		for _, contract := range p.Contracts {
+			if err := k.CheckNotUsedSince(k.manager.LastIdentity(), p, contract, h.Block); err != nil {
+				return localError{err}
+			}
+		}
 	}
 	if isTrial || expected == (common.Hash{}) {
 		return nil

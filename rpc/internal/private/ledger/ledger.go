@@ -286,26 +286,3 @@ func (l *Ledger) GroupFacts(parties []string) (contracts int, isFinal bool) {
 	group := wire.PartiesHash(parties)
 	return l.Size(group), l.Registry.Standing(group).IsFinal()
 }
-
-// MayHaveMissedRemoval reports whether a group may have gone on without this node. Only a node whose key has left, or whose group is
-// not final, gets no notice of that.
-func (l *Ledger) MayHaveMissedRemoval(identity *tm.Identity, parties []string) bool {
-	departed := identity.Departed(parties)
-	getsNotices := wire.Overlaps(identity.Keys, wire.Without(parties, departed...)) && l.Registry.Standing(wire.PartiesHash(parties)).IsFinal()
-	return len(departed) > 0 && !getsNotices
-}
-
-// CheckNotTaken refuses to take over a contract that this node has in another group. A node that was removed from it unasked has to
-// accept that first.
-func (l *Ledger) CheckNotTaken(identity *tm.Identity, p *wire.Proposal, contract common.Address) error {
-	parties, err := l.WritableParties(contract)
-	if err != nil || wire.Overlaps(identity.Keys, p.Before) {
-		return nil
-	}
-	mayBeOutdated := l.MayHaveMissedRemoval(identity, parties) && wire.Overlaps(parties, p.Before)
-	if !mayBeOutdated || !wire.IsSubset(wire.Without(parties, p.Parties()...), identity.Departed(parties)) {
-		return fmt.Errorf("this node has %v already, with %s; if they have removed this node from it, approve that change first",
-			contract, tm.JoinWithAnd(parties))
-	}
-	return nil
-}

@@ -1,0 +1,64 @@
+package ledger
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private/statedb"
+	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// A node has one contract at each address. This file says when a change of parties may replace that.
+
+// MayHaveMissedRemoval reports whether a group may have gone on without this node. Only a node whose key has left, or whose group is
+// not final, gets no notice of that.
+func (l *Ledger) MayHaveMissedRemoval(identity *tm.Identity, parties []string) bool {
+	departed := identity.Departed(parties)
+	getsNotices := wire.Overlaps(identity.Keys, wire.Without(parties, departed...)) && l.Registry.Standing(wire.PartiesHash(parties)).IsFinal()
+	return len(departed) > 0 && !getsNotices
+}
+
+// CheckNotTaken refuses to take over a contract that this node has in another group. A node that was removed from it unasked has to
+// accept that first.
+func (l *Ledger) CheckNotTaken(identity *tm.Identity, p *wire.Proposal, contract common.Address) error {
+	parties, err := l.WritableParties(contract)
+	if err == nil && !wire.Overlaps(identity.Keys, p.Before) && !l.mayBeOutdated(identity, p, parties) {
+		return fmt.Errorf("this node has %v already, with %s; if they have removed this node from it, approve that change first",
+			contract, tm.JoinWithAnd(parties))
+	}
+	return nil
+}
+
+// CheckNotUsedSince refuses to take over a contract that another group of this node has had in a block or later. A handover takes effect
+// in the block of its change, so it would undo that group's results even if the node has left the contract by now.
+func (l *Ledger) CheckNotUsedSince(identity *tm.Identity, p *wire.Proposal, contract common.Address, block uint64) error {
+	state, done := l.LatestState()
+	defer done()
+	for changed := state.Block + 1; changed >= block; { // each version of the account, until one from before the block
+		value, since, err := statedb.VersionAt(state.From, statedb.Key(statedb.AccountKey, contract[:]), changed-1)
+		then := statedb.NewState(state.From, since)
+		hasLeft, leftErr := then.Has(statedb.Key(statedb.LeftKey, contract[:]))
+		if changed, err = since, cmp.Or(err, leftErr); err != nil {
+			return err
+		} else if hasLeft || len(value) == 0 {
+			continue
+		}
+		found, err := then.Account(contract)
+		if err != nil {
+			return err
+		}
+		if parties, err := then.Parties(found.Parties); err != nil || !l.mayBeOutdated(identity, p, parties) {
+			return cmp.Or(err, fmt.Errorf("this node has had %v with %s since the change", contract, tm.JoinWithAnd(parties)))
+		}
+	}
+	return nil
+}
+
+// mayBeOutdated reports whether a contract can have gone from some parties to those of a proposal without this node's knowledge.
+func (l *Ledger) mayBeOutdated(identity *tm.Identity, p *wire.Proposal, parties []string) bool {
+	return l.MayHaveMissedRemoval(identity, parties) && wire.Overlaps(parties, p.Before) &&
+		wire.IsSubset(wire.Without(parties, p.Parties()...), identity.Departed(parties))
+}
