@@ -152,3 +152,53 @@ func TestTextOfAFalseNoticeIsReadOnce(t *testing.T) {
 		}
 	}
 }
+
+// A contract of A and D is not final, and A's node gets the key N. D keeps the record of the usual change for that, until the contract
+// has gone to the final group of B and N. A handover for the void change would replace it there when its block runs again.
+func TestOvertakenRenewalGetsNoHandover(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "A", "B", "D", "N").upgrade()
+	n.edit("D", func(m *fakeManager) { m.version = wire.Version3 })
+	c := newConsortium(n, 0)
+	b := c.nodes["B"]
+	c.takeAway("N")
+	_, contract := c.private(c.nodes["A"], 0, nil, box, "D")
+	c.commit(c.all()...)
+	c.takeAway("D")
+	c.takeAway("A")
+	c.edit("A", func(m *fakeManager) { m.name = "node1" })
+	c.edit("N", func(m *fakeManager) { m.name, m.former, m.payloads = "node1", []string{"A"}, c.managers["A"].payloads })
+	c.edit("A", func(m *fakeManager) { m.hasLeft, m.payloads = true, map[string]*tm.Payload{} }, b)
+	c.upgrade(b)
+	c.startWith("N", c.stores["A"])
+	c.startWith("D", c.stores["D"])
+	x, d := c.nodes["N"], c.nodes["D"]
+	c.commit(c.all()...)
+	c.until("A is retired", func() bool {
+		x.Open(t.Context(), []string{"D", "N"}, common.Address{})
+		return x.Ledger.Registry.AreRetired([]string{"A"})
+	})
+
+	change, _ := c.propose(x, withoutMove(replacing("A", "N", contract)))
+	c.commit(c.all()...)
+	var kept []byte
+	c.delaying(func() {
+		c.vote(x, 0, change, statedb.ExtensionVote(true))
+		c.vote(d, 0, change, statedb.ExtensionVote(true))
+		c.commit(c.all()...)
+		kept = c.delayedRecord(x, func(d *wire.Decision) bool { return d.Proposal == change })
+		c.untilDelayed(2)
+	})
+	second := withoutMove(replacing("A", "N", contract))
+	second.Replace["D"] = "B"
+	c.change(map[string]*Node{"A": x, "N": x, "B": b, "D": d}, "A", second)
+	c.takeAway("D")
+	c.wantParties(x, contract, "B", "N")
+	c.public(1, &wire.MarkerAddress, kept)
+	c.commit(x, b)
+	if c.changeAt(x, change).State != ledger.ChangeVoid {
+		t.Fatal("the scene is wrong")
+	} else if c.signsForD(c.handoverByD(x, change, []byte{0}, 1), "N") {
+		t.Error("N signs a false state of a contract that it has with B")
+	}
+}

@@ -192,11 +192,8 @@ func (k *Keeper) ownSnapshot(h *statedb.Handover, state *statedb.State) (*stated
 	if !k.hasState(h, change.Own) {
 		return nil, nil
 	}
-	var ran statedb.StoredBlock // from the same snapshot as the state
-	if _, err := statedb.Load(state.From, statedb.Key(statedb.BlockKey, wire.Number(h.Block)), &ran); err != nil {
+	if err := checkHasRun(change, state); err != nil {
 		return nil, err
-	} else if slices.ContainsFunc(ran.Waiting, func(w statedb.Waiting) bool { return w.At == change.Step() && w.Cause != statedb.CauseState }) {
-		return nil, statedb.ErrBehind
 	}
 	h.IsLeaving = !wire.Overlaps(change.Own, h.After())
 	digest, isKnown, err := h.Digest(state)
@@ -206,6 +203,16 @@ func (k *Keeper) ownSnapshot(h *statedb.Handover, state *statedb.State) (*stated
 		return nil, nil
 	}
 	return &statedb.Snapshot{State: digest}, nil
+}
+
+// checkHasRun fails while a change waits for anything but its handover. The state is that of its block.
+func checkHasRun(change statedb.DecidedChange, state *statedb.State) error {
+	var ran statedb.StoredBlock
+	_, err := statedb.Load(state.From, statedb.Key(statedb.BlockKey, wire.Number(state.Block)), &ran)
+	if slices.ContainsFunc(ran.Waiting, func(w statedb.Waiting) bool { return w.At == change.Step() && w.Cause != statedb.CauseState }) {
+		return statedb.ErrBehind
+	}
+	return err
 }
 
 func (k *Keeper) handOver(ctx context.Context, h *statedb.Handover) error {
@@ -259,8 +266,8 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 	expected := m.Decision.Digest
 	if change.Handover != nil {
 		expected = change.Handover.Content().Digest
-	} else if k.hasState(h, change.Own) {
-		if expected, err = k.ownDigest(h); err != nil {
+	} else if k.hasState(h, change.Own) || wire.Overlaps(change.Own, p.Before) {
+		if expected, err = k.expectedDigest(h, change, expected); err != nil {
 			return err
 		}
 	}
@@ -294,12 +301,21 @@ func (k *Keeper) isVouchedFor(m *wire.Motion, h *statedb.Handover, own []string)
 	return k.hasState(h, own) || wire.Overlaps(m.Voters(), wire.Without(h.Renewed(identity, h.Before), identity.Keys...))
 }
 
-func (k *Keeper) ownDigest(h *statedb.Handover) (digest common.Hash, _ error) {
+// expectedDigest returns the digest that a node which had the contracts signs. If its copy is not final, it takes the offered one. But
+// that copy still shows whether the change is void, as the contracts may have gone to a final group before.
+func (k *Keeper) expectedDigest(h *statedb.Handover, change statedb.DecidedChange, offered common.Hash) (digest common.Hash, _ error) {
 	state, done, err := k.At(h.Block)
 	if err != nil {
 		return digest, err
 	}
 	defer done()
+	if !k.hasState(h, change.Own) {
+		effect, err := state.Effect(h.Proposal, h.Address)
+		if effect != statedb.Void {
+			digest = offered
+		}
+		return digest, cmp.Or(err, checkHasRun(change, state))
+	}
 	own, err := k.ownSnapshot(h, state)
 	if own != nil {
 		digest = own.Digest()
