@@ -234,11 +234,28 @@ func (k *Keeper) checkCheckpoint(ctx context.Context, m *wire.Motion, isTrial bo
 	} else if own.Digest() != m.Decision.Digest {
 		k.manager.Compare(ctx, m.Parties) // the next attempt shows whether this has helped
 		return fmt.Errorf("the parties' transactions or states differ at block %d", block)
+	} else if err := k.checkNoneLeaving(own.Contracts, block); err != nil {
+		return localError{err}
 	}
 	if isTrial {
 		return nil
 	}
 	return k.checkSnapshot(ctx, m, nil)
+}
+
+// checkNoneLeaving fails while a change up to a block waits that may take one of some contracts from a group of this node. It may look
+// void now, but until its handover a late payload can make it apply, and the checkpoint would then lose that contract.
+func (k *Keeper) checkNoneLeaving(contracts []common.Address, block uint64) error {
+	own := k.manager.LastIdentity().Keys
+	now, done := k.Inspect()
+	defer done()
+	for _, change := range now.Changing {
+		if change.Covers(block) && wire.Overlaps(own, change.Before) && (change.LacksText() || slices.ContainsFunc(contracts, change.Names)) {
+			return fmt.Errorf("the change of parties in %v has to end first: if %s never hand it over, deny them until it has ended",
+				change.Transaction, k.manager.ListNames(wire.Without(change.Before, own...)))
+		}
+	}
+	return nil
 }
 
 // invite notes that another party opens a group. This node does so if that party cannot.

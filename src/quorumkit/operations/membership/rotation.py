@@ -12,7 +12,15 @@ import time
 from dataclasses import dataclass, replace
 from typing import Any
 
-from quorumkit.errors import METHOD_NOT_FOUND, NodeError, NotRunningError, QuorumkitError, RpcError, UsageError, WaitTimeoutError
+from quorumkit.errors import (
+    METHOD_NOT_FOUND,
+    NodeError,
+    NotRunningError,
+    QuorumkitError,
+    RpcError,
+    UsageError,
+    WaitTimeoutError,
+)
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.device_key import device_keys
 from quorumkit.model.rotation import IN_FILE, VALIDATOR_CHANGES, KeyKind, Rotation
