@@ -1,6 +1,7 @@
 package private
 
 import (
+	"maps"
 	"strings"
 	"testing"
 
@@ -13,8 +14,8 @@ import (
 )
 
 // overtakenRenewal has a contract of A and D that is not final. A's node gets the key N, and D keeps the record of the usual change for
-// that. A second change, whose version is B's, gives the contract to B and N. D then publishes the record.
-func overtakenRenewal(t *testing.T, versionOfB int) (c *consortium, contract, change common.Address) {
+// that. A second change, whose version is B's, gives the contract to B and N. N's backup is from before that.
+func overtakenRenewal(t *testing.T, versionOfB int) (c *consortium, contract, change common.Address, publish func()) {
 	n := newNetwork(t, "A", "B", "C", "D", "N").upgrade()
 	for party, version := range map[string]int{"B": versionOfB, "C": wire.Version3, "D": wire.Version3} {
 		n.edit(party, func(m *fakeManager) { m.version = version })
@@ -49,20 +50,23 @@ func overtakenRenewal(t *testing.T, versionOfB int) (c *consortium, contract, ch
 		c.untilDelayed(2)
 	})
 
+	c.edit("N", func(m *fakeManager) { c.backups["N"] = backup{"", maps.Clone(m.payloads)} })
 	second := withoutMove(replacing("A", "N", contract))
 	second.Replace["D"] = "B"
 	c.change(map[string]*Node{"A": x, "N": x, "B": c.nodes["B"], "D": d}, "A", second)
 	c.takeAway("D")
 	c.wantParties(x, contract, "B", "N")
-	c.public(1, &wire.MarkerAddress, kept)
-	c.commit(c.all()...)
-	return c, contract, change
+	return c, contract, change, func() {
+		c.public(1, &wire.MarkerAddress, kept)
+		c.commit(c.all()...)
+	}
 }
 
 // B and N are final. A handover for the void change would replace their contract when its block runs again.
 func TestOvertakenRenewalGetsNoHandover(t *testing.T) {
 	t.Parallel()
-	c, _, change := overtakenRenewal(t, wire.LatestVersion)
+	c, _, change, publish := overtakenRenewal(t, wire.LatestVersion)
+	publish()
 	if x := c.nodes["N"]; c.changeAt(x, change).State != ledger.ChangeVoid {
 		t.Fatal("the scene is wrong")
 	} else if c.signsForD(c.handoverByD(x, change, []byte{0}, 1), "N") {
@@ -74,7 +78,8 @@ func TestOvertakenRenewalGetsNoHandover(t *testing.T) {
 // of the checkpoint of B and N.
 func TestCheckpointWaitsForAnOvertakenRenewal(t *testing.T) {
 	t.Parallel()
-	c, contract, change := overtakenRenewal(t, wire.Version3)
+	c, contract, change, publish := overtakenRenewal(t, wire.Version3)
+	publish()
 	b, x := c.nodes["B"], c.nodes["N"]
 	c.edit("B", func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
 	c.until("N says why the group is not final", func() bool {
@@ -88,4 +93,28 @@ func TestCheckpointWaitsForAnOvertakenRenewal(t *testing.T) {
 	c.set(b, 0, contract, 0, 42, "N")
 	c.commit(c.all()...)
 	c.wantValue(contract, 0, 42, b, x)
+}
+
+// The restored N lacks the text of the second change, or the state of the checkpoint that has followed it.
+func TestRestoredNodeSignsNoOvertakenHandover(t *testing.T) {
+	t.Parallel()
+	for name, version := range map[string]int{"text": wire.LatestVersion, "checkpoint": wire.Version3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c, contract, change, publish := overtakenRenewal(t, version)
+			b := c.nodes["B"]
+			c.edit("B", func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+			c.untilFinal(c.nodes["N"], b)
+			publish()
+			paid := c.set(b, 0, contract, 0, 42, "N")
+			x := c.restore("N")
+			c.commit(b, x)
+			if c.signsForD(c.handoverByD(x, change, []byte{0}, 1), "N") {
+				t.Error("N signs a false state of a contract that it has with B")
+			}
+			c.deliver("B", "N")
+			c.untilFree(x)
+			c.wantReceipt(paid, "", x, b)
+		})
+	}
 }

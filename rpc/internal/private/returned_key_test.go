@@ -530,3 +530,54 @@ func TestStrangerCannotHoldTheBlockReceiptsOfAGroup(t *testing.T) {
 		t.Error("and still after N has returned to the other contract:", refusal)
 	}
 }
+
+// Nobody cheats. C's old key was removed, and its node is added again with the key N. It is then restored from before that change.
+func TestRestoredNewKeyServesNoOutdatedCopy(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, "A", "B", "C", "N").upgrade(), 0)
+	c.awaitTagsOnly(c.all()...)
+	a, b := c.nodes["A"], c.nodes["B"]
+	c.takeAway("N")
+	_, contract := c.private(a, 0, nil, box, abc...)
+	_, logger := c.private(a, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0), abc...)
+	c.commit(c.all()...)
+	c.set(a, 0, contract, 0, 100, abc...)
+	c.commit(c.all()...)
+	c.takeAway("C")
+	c.edit("C", hasLeft, a, b)
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract, logger}, Remove: []string{"C"}})
+	c.continueCAs("N")
+	c.backUp("N")
+	var digests []tm.Digest
+	c.edit("N", func(m *fakeManager) { digests = slices.Clone(m.digests) })
+	c.change(c.nodes, "A", wire.ChangeRequest{Contracts: []common.Address{contract, logger}, Add: []string{"N"}})
+	c.set(a, 0, contract, 0, 42, "B", "N")
+	c.private(a, 0, &logger, []byte{7}, "B", "N")
+	block := c.commit(c.all()...)
+	questions := [][3]string{
+		{"eth_getStorageAt", fmt.Sprintf(`["%v","0x0","0x%x"]`, contract, block), "result"},
+		{"eth_getStorageAt", fmt.Sprintf(`["%v","0x0","latest"]`, contract), "result"},
+		{"eth_call", fmt.Sprintf(`[{"to":"%v","data":"0x%x"},"0x%x"]`, contract, word(0), block), "result"},
+		{"eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x%x","toBlock":"0x%[2]x"}]`, logger, block), "result.#"},
+	}
+	ask := func(q [3]string) string { return c.portOf(c.nodes["N"])(q[0], q[1]).Get(q[2]).Raw }
+	var served []string
+	for _, q := range questions {
+		if served = append(served, ask(q)); ask(q) == "" {
+			t.Fatal("the scene is wrong:", q)
+		}
+	}
+	// A and B are out of reach at first, so N has neither their payloads nor the digests that have come since its backup.
+	c.stops["N"]()
+	c.edit("A", func(m *fakeManager) { m.isCutOff = true })
+	c.edit("B", func(m *fakeManager) { m.isCutOff = true })
+	c.edit("N", func(m *fakeManager) {
+		m.digests, m.comparisons = digests, map[string]string{"A": tm.ComparisonFailed, "B": tm.ComparisonFailed}
+	})
+	c.commit(c.restore("N"))
+	for i, q := range questions {
+		if now := ask(q); now != "" && now != served[i] {
+			t.Errorf("%s %s was %s, and is %s", q[0], q[1], served[i], now)
+		}
+	}
+}

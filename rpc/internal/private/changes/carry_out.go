@@ -274,20 +274,33 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 	if expected != m.Decision.Digest {
 		return fmt.Errorf("the parties' states differ at block %d", h.Block)
 	}
-	if change.Handover == nil && expected != (common.Hash{}) && !wire.Overlaps(change.Own, p.Before) {
-		if err := cmp.Or(k.checkNoneComing(change, p), k.checkNotTaken(p)); err != nil { // it may have come since the change
+	if change.Handover == nil && expected != (common.Hash{}) && k.Registry.NeedsSnapshot(h, change.Own) {
+		if err := k.checkReplacesNothing(change, p); err != nil {
 			return err
-		}
-		for _, contract := range p.Contracts {
-			if err := k.CheckNotUsedSince(k.manager.LastIdentity(), p, contract, h.Block); err != nil {
-				return localError{err}
-			}
 		}
 	}
 	if isTrial || expected == (common.Hash{}) {
 		return nil
 	}
 	return k.checkSnapshot(ctx, m, h)
+}
+
+// checkReplacesNothing refuses a state that would take the place of another group's contract or chain id on this node.
+func (k *Keeper) checkReplacesNothing(change statedb.DecidedChange, p *wire.Proposal) error {
+	now, release := k.Inspect()
+	err := now.CheckKnowsContracts(change.Step())
+	if release(); err != nil || wire.Overlaps(change.Own, p.Before) { // see expectedDigest
+		return err
+	}
+	if err := cmp.Or(k.checkNoneComing(change, p), k.checkNotTaken(p)); err != nil { // it may have come since the change
+		return err
+	}
+	for _, contract := range p.Contracts {
+		if err := k.CheckNotUsedSince(k.manager.LastIdentity(), p, contract, change.At.Block()); err != nil {
+			return localError{err}
+		}
+	}
+	return nil
 }
 
 // isVouchedFor reports whether a node that has the state signs a handover. If all witnesses have left, the change may also end without one.

@@ -105,7 +105,7 @@ func (l *Ledger) waitingChanges() waitingChanges {
 }
 
 // holdOf returns the hold that hides an address after a block. A missing payload may create any contract. One that this node has
-// left comes back only by a change of parties, which payloads without tags make by themselves. The caller holds the lock.
+// left, knowingly or not, comes back only by a change of parties, which payloads without tags make by themselves. The caller holds the lock.
 func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
 	if change, isWaiting := l.changeOf(a, block); isWaiting {
 		return change, true
@@ -113,8 +113,7 @@ func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
 	parties, isKnown := l.Contracts[a]
 	if len(l.holds) == 0 || !isKnown {
 		return l.holds.First(block, nil)
-	} else if !l.Left[a] {
-		h := l.holds[wire.PartiesHash(parties)]
+	} else if h := l.holds[wire.PartiesHash(parties)]; !l.Left[a] && (h.Covers(block) || !l.MayHaveMissedRemoval(l.identity(), parties)) {
 		return h, h.Covers(block)
 	}
 	for _, change := range l.changing {
@@ -124,7 +123,7 @@ func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
 	}
 	for group, h := range l.holds {
 		g := l.Registry.Standing(group)
-		if h.Covers(block) && !g.NeedsTagsIn(h.At.Block()) && (g.IsFinal() || !l.Journal.IsTagsOnly.Load()) {
+		if h.Covers(block) && !g.NeedsTagsIn(h.At.Block()) && (g.IsFinal() || l.Left[a] && !l.Journal.IsTagsOnly.Load()) {
 			return h, true
 		}
 	}

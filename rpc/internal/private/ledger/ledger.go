@@ -22,6 +22,7 @@ type Ledger struct {
 	Store    *statedb.Store
 	Journal  *statedb.Journal
 	unopened unopened
+	identity func() *tm.Identity // the last one that the transaction manager has given
 	Registry statedb.Registry
 	running  sync.Mutex // held while a block runs, so that this node does not vote to void a step that is running
 

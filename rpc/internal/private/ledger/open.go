@@ -52,6 +52,7 @@ func Open(settings Settings) (*Executor, error) {
 	}
 	var x *Executor
 	manager := tm.NewClient(settings.Manager, func() int { return x.declaredVersion() })
+	l.identity = manager.LastIdentity
 	agreed := newAgreement(l, manager)
 	if err := agreed.loadShared(settings.Store); err != nil {
 		geth.Close()

@@ -3,6 +3,7 @@ package ledger
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 
@@ -61,4 +62,17 @@ func (l *Ledger) CheckNotUsedSince(identity *tm.Identity, p *wire.Proposal, cont
 func (l *Ledger) mayBeOutdated(identity *tm.Identity, p *wire.Proposal, parties []string) bool {
 	return l.MayHaveMissedRemoval(identity, parties) && wire.Overlaps(parties, p.Before) &&
 		wire.IsSubset(wire.Without(parties, p.Parties()...), identity.Departed(parties))
+}
+
+// CheckKnowsContracts fails while a restored node lacks the state of a checkpoint, or the text of a change before a step. Either may have
+// given any contract to a final group.
+func (i inspection) CheckKnowsContracts(step wire.Position) error {
+	lacks := slices.ContainsFunc(i.Changing, func(change FirstWait) bool { return change.At < step && change.LacksText() })
+	for group, h := range i.Holds {
+		lacks = lacks || i.of.awaitsCheckpoint(group, h)
+	}
+	if lacks {
+		return fmt.Errorf("%w, as it lacks a decision that may name one of the contracts", statedb.ErrBehind)
+	}
+	return nil
 }
