@@ -604,7 +604,8 @@ func (l *life) checkWayOut() {
 	for _, contract := range l.contracts {
 		l.commit(l.honest()...)
 		for _, party := range honestParties {
-			if parties, err := l.nodes[party].WritableParties(contract); err == nil && !l.isInvented(party, contract) {
+			parties, err := l.nodes[party].WritableParties(contract)
+			if err == nil && !l.isInvented(party, contract) && !l.isSplitByForgery(party, contract, parties) {
 				l.checkWrite(party, contract, parties)
 				break
 			}

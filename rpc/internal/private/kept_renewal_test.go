@@ -2,6 +2,7 @@ package private
 
 import (
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -116,5 +117,40 @@ func TestRestoredNodeSignsNoOvertakenHandover(t *testing.T) {
 			c.untilFree(x)
 			c.wantReceipt(paid, "", x, b)
 		})
+	}
+}
+
+// The contract comes to its final group by a handover from B alone. The restored N has the text of that change, and not its state.
+func TestNodeThatLacksAHandedOverStateSignsNoOvertakenHandover(t *testing.T) {
+	t.Parallel()
+	c, contract, change, publish := overtakenRenewal(t, wire.Version3)
+	b, x, third := c.nodes["B"], c.nodes["N"], c.nodes["C"]
+	c.change(map[string]*Node{"B": b, "N": x}, "B", withoutMove(removing("N", contract)))
+	c.edit("B", func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+	c.edit("C", func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
+	c.untilFinal(b)
+	c.change(map[string]*Node{"B": b, "C": third, "N": x}, "B", withoutMove(wire.ChangeRequest{Contracts: []common.Address{contract}, Add: []string{"C", "N"}}))
+	var text []string
+	last := x.Ledger.Registry.ChangesFrom(0)[0]
+	statedb.ReadAttachment(t.Context(), x.Manager, last.Motion.Parties, last.Content().Attachment, func(name []byte) bool {
+		text = append(text, string(name))
+		return true
+	})
+	publish()
+	c.edit("N", func(m *fakeManager) {
+		for name, payload := range m.payloads {
+			if slices.Contains(text, name[:min(len(name), statedb.AttachmentNameBytes)]) {
+				c.backups["N"].payloads[name] = payload
+			}
+		}
+	})
+	x = c.restore("N")
+	c.commit(b, x)
+	now, done := x.Inspect()
+	if done(); len(now.Changing) != 2 || now.Changing[0].LacksText() {
+		t.Fatalf("the scene is wrong: %+v", now.Changing)
+	}
+	if c.signsForD(c.handoverByD(x, change, []byte{0}, 1), "N") {
+		t.Error("N signs a false state of a contract that it has with B and C")
 	}
 }

@@ -183,6 +183,17 @@ func (c *consortium) isInvented(party string, contract common.Address) bool {
 	return c.hasOldMember && slices.Equal(code, inventedCode)
 }
 
+// isSplitByForgery reports whether a node has a contract in a group that is not final, and another of its parties does not. A forged
+// change without tags can do that with a real contract too, as a late payload makes an honest node hand over its old state.
+func (l *life) isSplitByForgery(party string, contract common.Address, parties []string) bool {
+	differs := func(other string) bool {
+		there, _ := l.nodes[other].Contract(contract)
+		return !slices.Equal(there, parties)
+	}
+	isFinal := l.nodes[party].Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinal()
+	return l.hasOldMember && !isFinal && slices.ContainsFunc(wire.Shared(parties, honestParties), differs)
+}
+
 func isOfFinalGroup(x *Node, receipt *wire.Receipt) bool {
 	return x.Ledger.Registry.Standing(receipt.Group).IsFinalAfter(receipt.Block - 1)
 }

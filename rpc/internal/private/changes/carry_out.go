@@ -151,20 +151,6 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	})
 }
 
-// checkNoneComing lets the handovers of one address or chain id take turns, in the order of their changes. A party can keep this
-// node's signature back, and would otherwise replace what the other handover has brought meanwhile.
-func (k *Keeper) checkNoneComing(change statedb.DecidedChange, p *wire.Proposal) error {
-	now, release := k.Inspect()
-	defer release()
-	bringsChainID := func(other ledger.FirstWait) bool {
-		return other.At < change.Step() && p.MovesGroup() && k.Registry.IsSameChain(other.Origin, p.Group) && !wire.Overlaps(change.Own, other.Before)
-	}
-	if now.State.Block < change.At.Block() || now.Changing.HaveBefore(change.Step(), p) || slices.ContainsFunc(now.Changing, bringsChainID) {
-		return fmt.Errorf("%w, as an earlier change may bring one of the contracts, or their chain id", statedb.ErrBehind)
-	}
-	return nil
-}
-
 // awaitsSnapshot reports whether a member still needs the state of a change's contracts.
 func (k *Keeper) awaitsSnapshot(h *statedb.Handover, change statedb.DecidedChange) bool {
 	identity := k.manager.LastIdentity()
@@ -288,11 +274,15 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 // checkReplacesNothing refuses a state that would take the place of another group's contract or chain id on this node.
 func (k *Keeper) checkReplacesNothing(change statedb.DecidedChange, p *wire.Proposal) error {
 	now, release := k.Inspect()
-	err := now.CheckKnowsContracts(change.Step())
+	err := now.CheckTurnOf(change, p)
+	isComing := p.MovesGroup() && slices.ContainsFunc(now.Changing, func(other ledger.FirstWait) bool {
+		return other.At < change.Step() && k.Registry.IsSameChain(other.Origin, p.Group) && !wire.Overlaps(change.Own, other.Before)
+	})
 	if release(); err != nil || wire.Overlaps(change.Own, p.Before) { // see expectedDigest
 		return err
-	}
-	if err := cmp.Or(k.checkNoneComing(change, p), k.checkNotTaken(p)); err != nil { // it may have come since the change
+	} else if isComing {
+		return fmt.Errorf("%w, as an earlier change may bring the contracts' chain id", statedb.ErrBehind)
+	} else if err := k.checkNotTaken(p); err != nil { // it may have come since the change
 		return err
 	}
 	for _, contract := range p.Contracts {

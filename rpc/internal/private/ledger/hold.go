@@ -49,8 +49,7 @@ func (all waitingChanges) mayBringBack(at wire.Position, contract common.Address
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.
 func (l *Ledger) changeOf(a common.Address, block uint64) (FirstWait, bool) {
 	for _, change := range l.changing {
-		mayBring := (l.Contracts[a] == nil || l.Left[a]) && !change.IsNotice()
-		if change.Covers(block) && change.Names(a) && (mayBring || change.MayReplace(l.Contracts[a])) {
+		if change.Covers(block) && change.Names(a) && (change.MayReplace(l.Contracts[a]) || !change.IsNotice() && !l.hasFinalCopy(a)) {
 			return change, true
 		}
 	}
@@ -104,8 +103,8 @@ func (l *Ledger) waitingChanges() waitingChanges {
 	return l.changing
 }
 
-// holdOf returns the hold that hides an address after a block. A missing payload may create any contract. One that this node has
-// left, knowingly or not, comes back only by a change of parties, which payloads without tags make by themselves. The caller holds the lock.
+// holdOf returns the hold that hides an address after a block. A missing payload may create any contract. A decision that has
+// not run may replace any copy but a final one, and payloads without tags make such changes by themselves. The caller holds the lock.
 func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
 	if change, isWaiting := l.changeOf(a, block); isWaiting {
 		return change, true
@@ -113,7 +112,7 @@ func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
 	parties, isKnown := l.Contracts[a]
 	if len(l.holds) == 0 || !isKnown {
 		return l.holds.First(block, nil)
-	} else if h := l.holds[wire.PartiesHash(parties)]; !l.Left[a] && (h.Covers(block) || !l.MayHaveMissedRemoval(l.identity(), parties)) {
+	} else if h := l.holds[wire.PartiesHash(parties)]; !l.Left[a] && h.Covers(block) || l.hasFinalCopy(a) {
 		return h, h.Covers(block)
 	}
 	for _, change := range l.changing {
@@ -123,7 +122,8 @@ func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
 	}
 	for group, h := range l.holds {
 		g := l.Registry.Standing(group)
-		if h.Covers(block) && !g.NeedsTagsIn(h.At.Block()) && (g.IsFinal() || l.Left[a] && !l.Journal.IsTagsOnly.Load()) {
+		mayReturn := l.Left[a] && !g.NeedsTagsIn(h.At.Block()) && (g.IsFinal() || !l.Journal.IsTagsOnly.Load())
+		if h.Covers(block) && (mayReturn || l.mayGetByCheckpoint(group, h, a)) {
 			return h, true
 		}
 	}

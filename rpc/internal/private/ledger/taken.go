@@ -64,15 +64,32 @@ func (l *Ledger) mayBeOutdated(identity *tm.Identity, p *wire.Proposal, parties 
 		wire.IsSubset(wire.Without(parties, p.Parties()...), identity.Departed(parties))
 }
 
-// CheckKnowsContracts fails while a restored node lacks the state of a checkpoint, or the text of a change before a step. Either may have
-// given any contract to a final group.
-func (i inspection) CheckKnowsContracts(step wire.Position) error {
-	lacks := slices.ContainsFunc(i.Changing, func(change FirstWait) bool { return change.At < step && change.LacksText() })
-	for group, h := range i.Holds {
-		lacks = lacks || i.of.awaitsCheckpoint(group, h)
+// hasFinalCopy reports whether this node has a contract in a final group that cannot have gone on without it. The caller holds the lock.
+func (l *Ledger) hasFinalCopy(a common.Address) bool {
+	parties := l.Contracts[a]
+	return !l.Left[a] && l.Registry.Standing(wire.PartiesHash(parties)).IsFinal() && !l.MayHaveMissedRemoval(l.identity(), parties)
+}
+
+// mayGetByCheckpoint reports whether a group is held before its checkpoint, and that has one of some contracts or lacks its state.
+func (l *Ledger) mayGetByCheckpoint(group common.Hash, h FirstWait, contracts ...common.Address) bool {
+	if !l.awaitsCheckpoint(group, h) {
+		return false
 	}
-	if lacks {
-		return fmt.Errorf("%w, as it lacks a decision that may name one of the contracts", statedb.ErrBehind)
+	var step statedb.Waiting
+	at := wire.PositionOf(l.Registry.Standing(group).Cutoff, wire.LastStep)
+	isKnown, err := l.Store.Load(statedb.Key(statedb.WaitingKey, group[:], at.Bytes()), &step)
+	return !isKnown || err != nil || len(step.Name) > 0 || slices.ContainsFunc(contracts, step.Names)
+}
+
+// CheckTurnOf lets the decisions about one address take turns. It fails while a checkpoint or an earlier change has not run, and may
+// bring one of a change's contracts. A party can keep this node's signature back, and would otherwise replace what the other has brought.
+func (i inspection) CheckTurnOf(change statedb.DecidedChange, p *wire.Proposal) error {
+	mustWait := i.State.Block < change.At.Block() || i.Changing.HaveBefore(change.Step(), p)
+	for group, h := range i.Holds {
+		mustWait = mustWait || i.of.mayGetByCheckpoint(group, h, p.Contracts...)
+	}
+	if mustWait {
+		return fmt.Errorf("%w, as an earlier change or a checkpoint may bring one of the contracts", statedb.ErrBehind)
 	}
 	return nil
 }

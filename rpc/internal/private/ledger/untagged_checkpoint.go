@@ -98,6 +98,9 @@ func (r *blockRun) runCheckpoint(d *wire.Decided) error {
 		At: wire.PositionOf(r.block.Number(), wire.LastStep), Groups: []common.Hash{group}, Name: missing, Transaction: d.Transaction,
 		Account: d.Account, HoldsPast: !hasList,
 	}
+	if received != nil {
+		step.Contracts = received.Takeover.Contracts
+	}
 	if mayRun, _, err := r.admit(step); !mayRun {
 		return err
 	}

@@ -35,7 +35,7 @@ type Waiting struct {
 	// These are set for a change of parties, whose Groups may be empty; see runDecidedChange.
 	Before    []string         `rlp:"optional"`
 	After     []string         `rlp:"optional"`
-	Contracts []common.Address `rlp:"optional"` // sorted; empty while the proposal is missing
+	Contracts []common.Address `rlp:"optional"` // sorted; empty while the proposal is missing; a checkpoint has them too
 	Origin    common.Hash      `rlp:"optional"` // of the group, if that moves with them
 	Authors   []string         `rlp:"optional"` // of a notice that this node has accepted; no other party has checked its contracts
 }
