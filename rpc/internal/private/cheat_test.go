@@ -284,6 +284,9 @@ func (c cheat) sendRecord() {
 	c.node().NameBlock(c.Context(), m) // a wrong block has no anchor
 	c.vary(m)
 	signers := wire.Without(m.Parties, honestParties...)
+	if m.Decision.Kind == wire.Checkpoint && len(signers) == len(m.Parties) {
+		return // no honest node can read it, and a false one would stop the cheat's own node, which the life waits for
+	}
 	for _, voter := range wire.Without(m.Parties, signers...) {
 		request := changes.ConsentMessage{ID: strconv.Itoa(c.Int()), Content: m.Decision.Encode(), Parties: m.Parties}
 		patience, cancel := context.WithTimeout(c.Context(), time.Second) // a node that lacks the block does not answer
