@@ -203,14 +203,7 @@ func TestHoldBeforeACheckpointBlocksNoOtherOpening(t *testing.T) {
 	c := newConsortium(newNetwork(t, "A", "C", "D").upgrade(), 0)
 	a, d, group := c.nodes["A"], c.nodes["D"], wire.PartiesHash(ad)
 	c.commit(c.all()...)
-	m := d.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: c.commit(c.all()...)}, ad, nil)
-	d.NameBlock(t.Context(), m)
-	if _, err := d.Ask(t.Context(), "A", changes.ConsentMessage{ID: "1", Content: m.Decision.Encode(), Parties: ad}); err != nil {
-		t.Fatal("setup: ", err)
-	}
-	c.takeAway("D")
-	c.signedBy(m, "A", "D")
-	c.commit(a)
+	c.openAndStopD()
 	var lost []string
 	for i := range 2 {
 		tx := wire.Transaction{Version: wire.Version4, From: c.account(1), To: &common.Address{1}, Data: []byte{byte(i)}, Message: true, Parties: ad}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
-	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -79,14 +78,7 @@ func TestHoldBeforeACheckpointBlocksNoOtherHandover(t *testing.T) {
 	a, d, group := c.nodes["A"], c.nodes["D"], wire.PartiesHash(ad)
 	_, contract := c.private(c.nodes["B"], 0, nil, box)
 	c.private(a, 0, nil, box, "B")
-	m := d.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: c.commit(c.all()...)}, ad, nil)
-	d.NameBlock(t.Context(), m)
-	if _, err := d.Ask(t.Context(), "A", changes.ConsentMessage{ID: "1", Content: m.Decision.Encode(), Parties: ad}); err != nil {
-		t.Fatal("setup: ", err)
-	}
-	c.takeAway("D")
-	c.signedBy(m, "A", "D")
-	c.commit(a)
+	c.openAndStopD()
 	tx := wire.Transaction{Version: wire.Version4, From: c.account(1), To: &common.Address{1}, Message: true, Parties: ad}
 	text, _ := tx.Encode()
 	hash, err := d.Manager.Send(t.Context(), text, "D", []string{"A"}, true)

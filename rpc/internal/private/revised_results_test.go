@@ -14,14 +14,14 @@ import (
 // A node checks a motion against its present results. If it signed for a block from before a decision that these rest on, the cheat D
 // could publish the motion on a restored chain that has lost that decision.
 
-// wantHandoverOnlyForThePresent has D ask A to sign a handover to A, B and D, for an earlier block and for the latest one.
+// wantHandoverOnlyForThePresent has D ask A to sign a handover to A, B and D, for the change's block, another past one, and the latest.
 func (c *consortium) wantHandoverOnlyForThePresent(h *statedb.Handover, earlier uint64) {
 	a, latest := c.nodes["A"], c.commit(c.all()...)
 	state, done, _ := a.At(h.Block)
 	defer done()
 	digest, _, _ := h.Digest(state)
 	s := &statedb.Snapshot{State: digest}
-	for _, named := range []uint64{earlier, latest} {
+	for _, named := range []uint64{h.Block, earlier, latest} {
 		m := a.NewMotion(wire.Decision{Kind: wire.HandedOver, Block: named, Change: h.ID(h.Address), Digest: s.Digest()}, abd, nil)
 		if err := s.AttachTo(c.Context(), c.managerOf("D"), m, h, state); err != nil {
 			c.Fatal("the scene is wrong:", err)

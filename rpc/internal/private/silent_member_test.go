@@ -49,6 +49,20 @@ func (c *consortium) openWithoutCheckpoint(d *Node, others []string) {
 	}
 }
 
+// openAndStopD has D's running node get an opening with A signed that needs a checkpoint. The node stops before it can sign that.
+func (c *consortium) openAndStopD() {
+	c.Helper()
+	d := c.nodes["D"]
+	m := d.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: c.commit(c.all()...)}, ad, nil)
+	d.NameBlock(c.Context(), m)
+	if _, err := d.Ask(c.Context(), "A", changes.ConsentMessage{ID: "1", Content: m.Decision.Encode(), Parties: ad}); err != nil {
+		c.Fatal("setup: ", err)
+	}
+	c.takeAway("D")
+	c.signedBy(m, "A", "D")
+	c.commit(c.nodes["A"])
+}
+
 // The group has a secret and no checkpoint. D ends A's first vote while a longer one is on its way, so nothing has run despite that.
 func TestSecondVoteBeforeACheckpointReportsNothing(t *testing.T) {
 	t.Parallel()
