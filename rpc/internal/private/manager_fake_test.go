@@ -50,6 +50,7 @@ type fakeManager struct {
 	suspects    []string          // parties that the executor has asked to compare with
 	name        string
 	messages    []tm.Message
+	isSlow      bool      // it keeps the messages from the executor
 	fetches     bool      // missing payloads from the parties that do not withhold them
 	isCutOff    bool      // its digests reach nobody
 	news        sync.Cond // of digests and messages, for the requests that wait for them
@@ -372,7 +373,10 @@ func (m *fakeManager) postMessage(request *http.Request) (any, error) {
 }
 
 func (m *fakeManager) getMessages(request *http.Request) (any, error) {
-	m.await(request.Context(), func() bool { return len(m.messages) > 0 })
+	m.await(request.Context(), func() bool { return len(m.messages) > 0 && !m.isSlow })
+	if m.isSlow {
+		return map[string]any{}, nil
+	}
 	messages := m.messages
 	m.messages = nil
 	return map[string]any{"messages": messages}, nil

@@ -12,6 +12,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // D has claimed the chain id of A and C. A does what its node asks for: it denies D, and removes it with --new-chain-id.
@@ -47,6 +48,28 @@ func TestGroupHasReceiptsAfterTheClaimantWasRemoved(t *testing.T) {
 	}
 	if nonce := c.nonceText("A", group.Path(), signed, a.Block()); nonce != c.nonceText("C", group.Path(), signed, a.Block()) {
 		t.Error("on A, the group's URL has the nonce ", nonce)
+	}
+}
+
+// D has once claimed the chain id of A and C, so A signs their opening only for a block that has all its decisions. One of them lands
+// while C's request is on its way. C cannot know that, and its user's first transaction must not fail for it.
+func TestOpeningSurvivesADecisionThatOvertakesIt(t *testing.T) {
+	t.Parallel()
+	c, a := withEndedClaim(t)
+	c.edit("A", func(m *fakeManager) { m.isSlow = true })
+	opened := make(chan error, 1)
+	go func() { opened <- c.nodes["C"].Open(t.Context(), ac, common.Address{}) }()
+	c.until("C has asked", func() bool {
+		c.Lock()
+		defer c.Unlock()
+		return slices.ContainsFunc(c.managers["A"].messages, func(m tm.Message) bool { return m.From == "C" })
+	})
+	if err := a.Open(t.Context(), []string{"A"}, common.Address{}); err != nil {
+		t.Fatal(err)
+	}
+	c.edit("A", func(m *fakeManager) { m.isSlow = false })
+	if err := <-opened; err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -103,16 +126,21 @@ func TestOtherOriginTakesNoURLOfAFinalGroup(t *testing.T) {
 	}
 }
 
-// D gives A and D the chain id of A and C, and then another id. Only after that do A and C open their group.
-func TestClaimThatHasEndedCostsALaterGroupNothing(t *testing.T) {
-	t.Parallel()
-	c, a, _, _ := finalBoxes(t)
+// withEndedClaim has D give A and D the chain id of A and C, and then another id. A and C have not opened their group.
+func withEndedClaim(t *testing.T) (c *consortium, a *Node) {
+	c, a, _, _ = finalBoxes(t)
 	for i, origin := range []common.Hash{wire.PartiesHash(ac), {5}} {
 		change := c.approvedOffer(&wire.Proposal{Contracts: []common.Address{{7, byte(i)}}, Add: []string{"A"}, Group: origin})
 		if err := c.handOverInvented(change); err != nil {
 			t.Fatal("setup: ", err)
 		}
 	}
+	return c, a
+}
+
+func TestClaimThatHasEndedCostsALaterGroupNothing(t *testing.T) {
+	t.Parallel()
+	c, a := withEndedClaim(t)
 	x := c.nodes["C"]
 	_, contract := c.private(x, 0, nil, box, "A")
 	c.commit(a, x)

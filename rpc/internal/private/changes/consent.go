@@ -28,6 +28,7 @@ const (
 	snapshotTimeout = 5 * time.Minute // for an answer that has to read contracts
 	chainTimeout    = 25 * time.Second
 	maxAnswering    = 64 // requests of one member
+	maxRestarts     = 3  // of a motion that other decisions overtake
 )
 
 // ConsentMessage is a request for signatures, or the answer to one.
@@ -38,6 +39,7 @@ type ConsentMessage struct {
 	IsTrial    bool          `json:"trial,omitempty"` // the attachment follows only if all would sign
 	Signatures tm.Signatures `json:"signatures,omitempty"`
 	Refusal    string        `json:"refusal,omitempty"`
+	Recent     uint64        `json:"recent,omitempty"` // a block that would do, if only the motion's block is refused
 }
 
 type requestID struct{ member, id string }
@@ -120,10 +122,14 @@ func (k *Keeper) Ask(ctx context.Context, member string, request ConsentMessage)
 		}
 		select {
 		case answer := <-answered:
-			if answer.Refusal != "" {
-				return nil, fmt.Errorf("party %s refuses: %.500q", member, answer.Refusal)
+			if answer.Refusal == "" {
+				return answer.Signatures, nil
 			}
-			return answer.Signatures, nil
+			err := fmt.Errorf("party %s refuses: %.500q", member, answer.Refusal)
+			if answer.Recent != 0 {
+				err = overtakenError{err, answer.Recent}
+			}
+			return nil, err
 		case <-time.After(RepeatInterval):
 		case <-ctx.Done():
 			return nil, fmt.Errorf("party %s %w", member, errAway)
@@ -197,7 +203,9 @@ func (k *Keeper) answer(ctx context.Context, member string, request ConsentMessa
 	if local := (localError{}); errors.As(err, &local) {
 		answer.Refusal = "`quorumkit status` on that node says why"
 	} else if err != nil {
-		answer.Refusal = err.Error()
+		var overtaken overtakenError
+		errors.As(err, &overtaken)
+		answer.Refusal, answer.Recent = err.Error(), overtaken.recent
 	} else if m.Decision.Opens() {
 		k.invite(m.Parties)
 	}
@@ -207,6 +215,24 @@ func (k *Keeper) answer(ctx context.Context, member string, request ConsentMessa
 
 // localError is a reason to refuse that may name other groups, and so stays on this node.
 type localError struct{ error }
+
+// overtakenError refuses a motion only because another decision has landed since its block.
+type overtakenError struct {
+	error
+	recent uint64 // a block that has that decision
+}
+
+// proposeAtHead calls a function that makes a motion for this node's head, and calls it again if another decision has overtaken the
+// motion. That decision may be of a group that this node does not know, so only the voter can say which block will do.
+func (k *Keeper) proposeAtHead(ctx context.Context, propose func() error) error {
+	for restarts := 0; ; restarts++ {
+		var overtaken overtakenError
+		err := propose()
+		if !errors.As(err, &overtaken) || restarts == maxRestarts || k.AwaitChain(ctx, func() bool { return k.Block() >= overtaken.recent }) != nil {
+			return err
+		}
+	}
+}
 
 // consent checks a motion against this node's state, and signs it.
 func (k *Keeper) consent(ctx context.Context, m *wire.Motion, isTrial bool) (tm.Signatures, error) {
@@ -235,14 +261,28 @@ func (k *Keeper) consent(ctx context.Context, m *wire.Motion, isTrial bool) (tm.
 	default:
 		err = errors.New("only its operator casts this node's votes")
 	}
-	// The checks have read the present results. The decision must end with a chain that loses what these rest on.
-	if err == nil && !m.Decision.Opens() && m.Decision.Block < k.Registry.LastRevision(m, k.manager.LastIdentity().Keys) {
-		err = fmt.Errorf("this node's results have been revised since block %d", m.Decision.Block)
+	if err == nil {
+		err = k.checkRecent(m)
 	}
 	if err != nil || isTrial {
 		return nil, err
 	}
 	return k.manager.SignRecord(ctx, m.Decision.Encode(), m.Parties)
+}
+
+// checkRecent refuses a motion that names too old a block. The other checks have read the present results, and the decision must end
+// with a chain that loses what these rest on. An opening rests only on the end of a claim to its chain id.
+func (k *Keeper) checkRecent(m *wire.Motion) error {
+	var last uint64
+	if !m.Decision.Opens() {
+		last = k.Registry.LastRevision(m, k.manager.LastIdentity().Keys)
+	} else if m.Decision.Number == 0 && k.wasClaimed(m.Parties) {
+		last = k.Registry.Latest().Block()
+	}
+	if m.Decision.Block >= last {
+		return nil
+	}
+	return overtakenError{fmt.Errorf("another decision has landed since block %d: try again", m.Decision.Block), max(last, k.Block())}
 }
 
 // checkSnapshot refuses a motion unless this node has stored all of its snapshot, which it needs to rebuild its state.

@@ -79,7 +79,7 @@ func (k *Keeper) makeFinal(ctx context.Context, parties []string, spared common.
 		_, err, _ := k.deciding.Do(string(group[:]), func() (any, error) {
 			err := k.Open(ctx, parties, spared)
 			if err == nil && !k.Registry.Standing(group).IsFinal() {
-				err = k.addCheckpoint(ctx, parties)
+				err = k.proposeAtHead(ctx, func() error { return k.addCheckpoint(ctx, parties) })
 			}
 			if err != nil && errors.Is(ctx.Err(), context.Canceled) {
 				err = context.Canceled
@@ -93,6 +93,10 @@ func (k *Keeper) makeFinal(ctx context.Context, parties []string, spared common.
 }
 
 func (k *Keeper) Open(ctx context.Context, parties []string, spared common.Address) error {
+	return k.proposeAtHead(ctx, func() error { return k.open(ctx, parties, spared) })
+}
+
+func (k *Keeper) open(ctx context.Context, parties []string, spared common.Address) error {
 	group := wire.PartiesHash(parties)
 	isOpen := func() bool {
 		g := k.Registry.Standing(group)
@@ -130,9 +134,7 @@ func (k *Keeper) isInUse(group common.Hash) bool { return k.Size(group) > 0 || k
 
 func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 	identity, g := k.manager.LastIdentity(), k.Registry.Standing(wire.PartiesHash(m.Parties))
-	if m.Decision.Number == 0 && m.Decision.Block < k.Registry.Latest().Block() && k.wasClaimed(m.Parties) {
-		return errors.New("the opening names an old block, and could outlast a chain that loses the end of a claim to its chain id")
-	} else if m.Decision.Number < uint64(g.Secrets) && g.Key.Opened <= m.Decision.Block {
+	if m.Decision.Number < uint64(g.Secrets) && g.Key.Opened <= m.Decision.Block {
 		return fmt.Errorf("the group was opened in block %d, which the sender's node has passed with an earlier release: repair that "+
 			"node's private-state with `node repair`", g.Key.Opened)
 	} else if m.Decision.Number < uint64(g.Secrets) {
