@@ -63,7 +63,7 @@ AREAS = {
 """The files in tests/ that a change concerns, by the pattern of the changed file."""
 
 RACE_TEST = "tests/checkout/test_go_races.py::test_package_has_no_data_race"
-"""It has one case for each Go package, so a change in rpc/ needs no row in `AREAS` for it."""
+"""It has cases for each Go package, so a change in rpc/ needs no row in `AREAS` for it."""
 
 SHARE_SECONDS = {"usual": 240, "slow": 150}
 """Size of a share of the rotation. Each run has one of each kind, and the usual tests come round more often."""
@@ -207,15 +207,18 @@ def concerned(groups: Sequence[Group], changed: Sequence[str], turn: int) -> lis
     areas: dict[str, list[Group]] = {}
     for path in changed:
         if path.startswith("rpc/") and path.endswith(".go"):
-            test = f"{RACE_TEST}[{path.rpartition('/')[0]}]"
-            areas[test] = [each for each in groups if test in each.tests]
+            part = f"{RACE_TEST}[{path.rpartition('/')[0]}-"
+            areas[part] = _in_turn([each for each in groups if each.tests[0].startswith(part)], turn)
         for area, patterns in AREAS.items():
             if area not in areas and fnmatchcase(path, area) and not path.endswith("_test.go"):
-                found = [each for each in groups if _matches(each.file, patterns)]
-                first = turn % (len(found) or 1)
-                areas[area] = sorted(found[first:] + found[:first], key=lambda each: each.kind == "slow")
+                areas[area] = _in_turn([each for each in groups if _matches(each.file, patterns)], turn)
     of_files = [[each for each in groups if each.file == path] for path in changed]
     return [*dict.fromkeys(filter(None, chain(*zip_longest(*of_files), *zip_longest(*areas.values()))))]
+
+
+def _in_turn(groups: list[Group], turn: int) -> list[Group]:
+    first = turn % (len(groups) or 1)
+    return sorted(groups[first:] + groups[:first], key=lambda each: each.kind == "slow")
 
 
 def plan_all(groups: Sequence[Group]) -> Plan:

@@ -72,7 +72,7 @@ def test_shares_have_about_the_same_length_in_any_order():
 def test_changed_tests_come_first_and_then_the_changed_areas_in_turn(monkeypatch):
     monkeypatch.setattr(ci_plan, "rotation", lambda groups, turn: [])
     files = ["compose/test_a.py", "compose/test_b.py", "network/tm/test_c.py", "network/test_d.py", "network/test_e.py"]
-    races = [f"{RACE_TEST}[rpc/internal/{name}]" for name in ("link", "geth")]
+    races = [f"{RACE_TEST}[rpc/internal/{name}]" for name in ("link-1", "geth-1", "geth-2")]
     cases = [Case(test) for test in (*(f"tests/{file}::test" for file in files), *races)]
     groups = form_groups(cases, dict.fromkeys(races, 1))
     changed = [
@@ -85,9 +85,9 @@ def test_changed_tests_come_first_and_then_the_changed_areas_in_turn(monkeypatch
     def chosen(turn):
         return ids(plan_commit(groups, changed, turn).optional)
 
-    a, b, c, _, e, _, race = (case.id for case in cases)
-    assert chosen(0) == [e, a, c, race, b]
-    assert chosen(1) == [e, b, c, race, a]
+    a, b, c, _, e, _, first, second = (case.id for case in cases)
+    assert chosen(0) == [e, a, c, first, b, second]
+    assert chosen(1) == [e, b, c, second, a, first]
 
 
 @pytest.mark.parametrize("pattern", sorted({*chain(*CORE.values(), *AREAS.values())}))
