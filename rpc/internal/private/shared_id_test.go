@@ -1,6 +1,7 @@
 package private
 
 import (
+	"encoding/json"
 	"fmt"
 	"math/big"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/vm"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -70,6 +72,30 @@ func TestOpeningSurvivesADecisionThatOvertakesIt(t *testing.T) {
 	c.edit("A", func(m *fakeManager) { m.isSlow = false })
 	if err := <-opened; err != nil {
 		t.Fatal(err)
+	}
+}
+
+// D refuses each opening as overtaken. A asks a few times, and then gives its user that refusal.
+func TestVoterCannotRestartAnOpeningForEver(t *testing.T) {
+	t.Parallel()
+	c := newConsortium(newNetwork(t, ad...).upgrade(), 0)
+	c.takeAway("D")
+	opened, asked := make(chan error, 1), map[string]bool{}
+	go func() { opened <- c.nodes["A"].Open(t.Context(), ad, common.Address{}) }()
+	c.until("A has given up", func() bool {
+		c.edit("A", func(m *fakeManager) {
+			for _, each := range c.managers["D"].messages {
+				var request changes.ConsentMessage
+				json.Unmarshal(each.Body, &request)
+				body, _ := json.Marshal(changes.ConsentMessage{ID: request.ID, Refusal: "too old", Recent: 1})
+				m.messages, asked[request.ID] = append(m.messages, tm.Message{From: "D", Body: body}), true
+			}
+			c.managers["D"].messages = nil
+		})
+		return len(opened) > 0
+	})
+	if c.wantError(<-opened, "too old"); len(asked) != 4 {
+		t.Errorf("A has asked %d times", len(asked))
 	}
 }
 

@@ -51,16 +51,22 @@ func (k *Keeper) collect(ctx context.Context, m *wire.Motion, addAttachment func
 	if err := k.chain.NameBlock(ctx, m); err != nil {
 		return nil, err
 	}
-	if addAttachment != nil { // payloads stay for ever, so a motion that fails again and again must not leave any
-		m.Decision.Attachment = make([]byte, statedb.AttachmentNameBytes)
-		if _, err := k.askAll(ctx, m, true); err != nil {
-			return nil, err
-		}
-		if err := addAttachment(); err != nil {
-			return nil, err
-		}
+	if addAttachment == nil {
+		return k.askAll(ctx, m, false)
 	}
-	return k.askAll(ctx, m, false)
+	// Payloads stay for ever, so a motion that fails again and again must not leave any. It has a trial, and no restart after that.
+	m.Decision.Attachment = make([]byte, statedb.AttachmentNameBytes)
+	if _, err := k.askAll(ctx, m, true); err != nil {
+		return nil, err
+	}
+	if err := addAttachment(); err != nil {
+		return nil, err
+	}
+	signatures, err := k.askAll(ctx, m, false)
+	if overtaken := (overtakenError{}); errors.As(err, &overtaken) {
+		err = overtaken.error
+	}
+	return signatures, err
 }
 
 func (k *Keeper) askAll(ctx context.Context, m *wire.Motion, isTrial bool) (tm.Signatures, error) {
@@ -225,10 +231,13 @@ type overtakenError struct {
 // proposeAtHead calls a function that makes a motion for this node's head, and calls it again if another decision has overtaken the
 // motion. That decision may be of a group that this node does not know, so only the voter can say which block will do.
 func (k *Keeper) proposeAtHead(ctx context.Context, propose func() error) error {
+	soon, cancel := context.WithTimeout(ctx, chainTimeout) // for all restarts, as a voter can name any block
+	defer cancel()
 	for restarts := 0; ; restarts++ {
 		var overtaken overtakenError
 		err := propose()
-		if !errors.As(err, &overtaken) || restarts == maxRestarts || k.AwaitChain(ctx, func() bool { return k.Block() >= overtaken.recent }) != nil {
+		hasBlock := func() bool { return k.Block() >= overtaken.recent }
+		if !errors.As(err, &overtaken) || restarts == maxRestarts || soon.Err() != nil || !k.Await(soon, hasBlock) {
 			return err
 		}
 	}
@@ -251,7 +260,9 @@ func (k *Keeper) consent(ctx context.Context, m *wire.Motion, isTrial bool) (tm.
 	var err error
 	switch m.Decision.Kind {
 	case wire.OpenNew, wire.OpenAgain:
-		err = k.checkOpening(soon, m)
+		if err = k.checkRecent(m); err == nil { // before it waits too, as blocks with a claim may be undone meanwhile
+			err = k.checkOpening(soon, m)
+		}
 	case wire.Checkpoint:
 		err = k.checkCheckpoint(ctx, m, isTrial)
 	case wire.ApplyVote:

@@ -148,7 +148,7 @@ func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 		}
 	}
 	if m.Decision.Block < g.OpensFrom { // the block that has ended the secret may still be running, and pause the group
-		return statedb.ErrBehind
+		return overtakenError{statedb.ErrBehind, g.OpensFrom}
 	} else if g.WasOpened() && k.CurrentHolds()[wire.PartiesHash(m.Parties)].At != 0 { // the vote would give the secret up again
 		return fmt.Errorf("%w, as the group is paused", statedb.ErrBehind)
 	} else if g.WasOpened() {
