@@ -297,13 +297,13 @@ func (c cheat) sendRecord() {
 	}
 	data, _ := json.Marshal(tm.Record{Content: m.Decision.Encode(), Parties: m.Parties, Signers: wire.Union(signers), Secret: c.random(8)})
 	if c.records = append(c.records, data); c.IntN(5) > 0 {
-		c.publishRecord(c.Context(), data, common.Address{})
+		c.publishRecord(data)
 	}
 }
 
 func (c cheat) publishKeptRecord() {
 	if len(c.records) > 0 {
-		c.publishRecord(c.Context(), oneOf(c.consortium, c.records), common.Address{})
+		c.publishRecord(oneOf(c.consortium, c.records))
 	}
 }
 
@@ -353,7 +353,7 @@ func (c cheat) sendPayload() {
 	case c.IntN(6) == 0:
 		stored := c.sign(1, &contract, c.random(tm.HashBytes))
 		data = slices.Concat(ledger.AnnouncedName(stored.Hash()), data)
-		c.publishRecord(c.Context(), g.Key.Tagged(data, wire.AnnouncementInput(data)), from)
+		c.publishRecord(g.Key.Tagged(data, wire.AnnouncementInput(data)))
 		c.publish(stored)
 		return
 	default:

@@ -96,7 +96,7 @@ func newLife(t *testing.T, seed uint64) *life {
 	if len(cheating) > 1 {
 		l.groups = append(l.groups, []string{"A", "C", "D", "E"})
 	}
-	n := newNetwork(t, slices.Concat(honestParties, cheating)...)
+	n := newNetwork(t, slices.Concat(honestParties, cheating)...).withRepeats()
 	if n.hasOldMember = seed/2%2 == 1; !n.hasOldMember {
 		n.upgrade()
 	}

@@ -40,9 +40,7 @@ func TestChainIDOfACheckpointWaitsForAnEarlierClaim(t *testing.T) {
 	for _, party := range abc {
 		c.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, c.all()...)
 	}
-	if err := c.nodes["D"].Open(t.Context(), ad, common.Address{}); err != nil {
-		t.Fatal("setup: ", err)
-	}
+	c.openWithOldD()
 	c.keepClaim(origin)
 	forged()
 	c.Lock() // D's node takes the same forged payloads

@@ -39,8 +39,7 @@ func (c *consortium) keptClaim(contract common.Address, origin common.Hash) (cha
 		if change, err = c.offer(&wire.Proposal{Contracts: []common.Address{contract}, Add: []string{"A"}, Group: origin}); err != nil {
 			c.Fatal("setup: ", err)
 		}
-		c.untilDelayed(2) // A's and D's
-		kept = (*c.delayed)[0]
+		kept = c.keptChange(change)
 	})
 	return change, kept
 }

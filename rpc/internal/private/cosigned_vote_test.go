@@ -78,12 +78,12 @@ func TestCosignedVoteSplitsNoPartyWithANewKey(t *testing.T) {
 			t.Parallel()
 			n, x, b, marker, _ := heldWithNewKey(t)
 			vote := n.recordOfVote(x)
-			n.publishRecord(t.Context(), vote, common.Address{})
+			n.publishRecord(vote)
 			n.commit(x, b)
 			if cosigns {
-				n.publishRecord(t.Context(), n.rewrapped(vote, []string{"D"}), common.Address{})
+				n.publishRecord(n.rewrapped(vote, []string{"D"}))
 			} else {
-				n.publishRecord(t.Context(), n.rewrapped(vote, []string{"D"}, "A", "N"), common.Address{})
+				n.publishRecord(n.rewrapped(vote, []string{"D"}, "A", "N"))
 			}
 			n.commit(x, b)
 			n.void(b)
@@ -110,9 +110,9 @@ func TestStrippedVoteVoidsNoServedResult(t *testing.T) {
 			n, x, b, marker, rebuild := heldWithNewKey(t)
 			vote := n.recordOfVote(x)
 			if strips {
-				n.publishRecord(t.Context(), n.rewrapped(vote, nil, "A"), common.Address{})
+				n.publishRecord(n.rewrapped(vote, nil, "A"))
 			}
-			n.publishRecord(t.Context(), vote, common.Address{})
+			n.publishRecord(vote)
 			n.commit(x, b)
 			n.edit("B", func(m *fakeManager) { m.isCutOff = true })
 			n.edit("N", func(m *fakeManager) { m.isCutOff = true })
@@ -120,7 +120,7 @@ func TestStrippedVoteVoidsNoServedResult(t *testing.T) {
 			n.deliver("D", "N")
 			n.untilSucceeded(x, marker)
 
-			n.publishRecord(t.Context(), n.rewrapped(vote, []string{"D"}, "A", "N"), common.Address{})
+			n.publishRecord(n.rewrapped(vote, []string{"D"}, "A", "N"))
 			n.commit(x, b)
 			(&consortium{network: n}).wantStoredStatus(rebuild(), marker, 1)
 		})
@@ -139,7 +139,7 @@ func TestCosignedOldVoteUndoesNoBlock(t *testing.T) {
 			paid := c.withheldWrite(c.boxWithSilentCheat(d))
 			c.commit(c.all()...)
 			vote := c.recordOfVote(a)
-			c.publishRecord(t.Context(), vote, common.Address{})
+			c.publishRecord(vote)
 			c.commit(a)
 			c.deliver("D", "A")
 			c.untilSucceeded(a, paid)
@@ -168,7 +168,7 @@ func TestCosignedOldVoteUndoesNoBlock(t *testing.T) {
 			if cosigns {
 				vote = c.rewrapped(vote, []string{"D"})
 			}
-			c.publishRecord(t.Context(), vote, common.Address{})
+			c.publishRecord(vote)
 			c.commit(a, b)
 			close(done)
 			if undone, refusal := a.Backlog().Rewinds-before, <-refused; undone > 0 || refusal != nil {

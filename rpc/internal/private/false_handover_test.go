@@ -23,7 +23,7 @@ func (c *consortium) keptByD(proposer *Node, request wire.ChangeRequest, voters 
 			c.vote(x, 0, change, statedb.ExtensionVote(true))
 		}
 		c.commit(c.all()...)
-		kept = c.delayedRecord(proposer, func(d *wire.Decision) bool { return d.Proposal == change })
+		kept = c.keptChange(change)
 		c.stops["D"]()
 	})
 	return change, kept

@@ -349,7 +349,7 @@ func TestServedResultsNeverChange(t *testing.T) {
 	for _, isUpgraded := range []bool{false, true} {
 		t.Run(fmt.Sprint("upgraded=", isUpgraded), func(t *testing.T) {
 			t.Parallel()
-			c := newConsortium(newNetwork(t, allParties...), seed())
+			c := newConsortium(newNetwork(t, allParties...).withRepeats(), seed())
 			if isUpgraded {
 				c.createBoxes()
 				for i, parties := range modelGroups {

@@ -255,8 +255,7 @@ func TestHandoverUndoesNoWriteOfAContractThatTheNodeHasLeft(t *testing.T) {
 	c.delaying(func() {
 		c.vote(a, 0, change, statedb.ExtensionVote(true))
 		c.commit(c.all()...)
-		kept = c.delayedRecord(a, func(d *wire.Decision) bool { return d.Proposal == change })
-		c.untilDelayed(2) // both nodes have had their turn
+		kept = c.keptChange(change)
 	})
 	c.change(map[string]*Node{"B": b, "D": d}, "D", withoutMove(replacing("D", "B", contract)))
 	c.takeAway("D")

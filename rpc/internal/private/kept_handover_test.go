@@ -15,7 +15,7 @@ import (
 
 // signedHandover waits for a handover among the records that are being delayed.
 func (c *consortium) signedHandover() []byte {
-	return c.delayedRecord(c.nodes["A"], func(d *wire.Decision) bool { return d.Kind == wire.HandedOver })
+	return c.delayedRecord(func(d *wire.Decision) bool { return d.Kind == wire.HandedOver })
 }
 
 // keepHandover has a cheat publish a change, keep its signed handover back, and go away. It returns the handover's record.

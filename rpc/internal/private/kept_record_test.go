@@ -23,24 +23,7 @@ func (c *consortium) keptRecord(proposer string, request wire.ChangeRequest) (ke
 		c.vote(c.nodes[voter], 0, address, statedb.ExtensionVote(true))
 	}
 	c.commit(c.all()...)
-	return c.delayedRecord(x, func(d *wire.Decision) bool { return d.Proposal == address })
-}
-
-// delayedRecord waits until a decision is signed while records are delayed, and returns its record.
-func (c *consortium) delayedRecord(reader *Node, isWanted func(*wire.Decision) bool) (kept []byte) {
-	c.until("the decision is signed", func() bool {
-		c.mining.Lock()
-		defer c.mining.Unlock()
-		for _, data := range *c.delayed {
-			var record tm.Record
-			json.Unmarshal(data, &record)
-			if m := reader.DecodeMotion(record.Content, record.Parties); m != nil && isWanted(&m.Decision) {
-				kept = data
-			}
-		}
-		return kept != nil
-	})
-	return kept
+	return c.keptChange(address)
 }
 
 // D keeps the record of its own approved removal. B then leaves the contract, and is added again. D puts both records into one block.

@@ -47,8 +47,7 @@ func overtakenRenewal(t *testing.T, versionOfB int) (c *consortium, contract, ch
 		c.vote(x, 0, change, statedb.ExtensionVote(true))
 		c.vote(d, 0, change, statedb.ExtensionVote(true))
 		c.commit(c.all()...)
-		kept = c.delayedRecord(x, func(d *wire.Decision) bool { return d.Proposal == change })
-		c.untilDelayed(2)
+		kept = c.keptChange(change)
 	})
 
 	c.edit("N", func(m *fakeManager) { c.backups["N"] = backup{"", maps.Clone(m.payloads)} })

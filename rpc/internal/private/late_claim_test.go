@@ -92,6 +92,18 @@ func (c *consortium) forgeOffer(p *wire.Proposal, version int) (deliver func()) 
 	}
 }
 
+// openWithOldD opens the group of A and D, which has a past, before D has upgraded. If D's node did that and were slow, A would take its
+// turn, and add the checkpoint too.
+func (c *consortium) openWithOldD() {
+	a := c.nodes["A"]
+	opening := a.NewMotion(wire.Decision{Kind: wire.OpenAgain, Block: a.Block()}, ad, nil)
+	if err := a.NameBlock(c.Context(), opening); err != nil {
+		c.Fatal("setup: ", err)
+	}
+	c.signedBy(opening, ad...)
+	c.commit(c.all()...)
+}
+
 func (c *consortium) nextCreation(i int) common.Address {
 	return crypto.CreateAddress(c.account(i), c.nonces[c.account(i)])
 }
@@ -222,9 +234,7 @@ func TestForgedGroupThatBecomesFinalTakesNoURL(t *testing.T) {
 	c.commit(c.all()...)
 	group, claim := c.groupAt(a, ab), c.claimChainID(ab)
 	c.upgradeUntilFinal(ab...)
-	if err := c.nodes["D"].Open(t.Context(), ad, common.Address{}); err != nil { // A cannot know of the claim yet
-		t.Fatal("setup: ", err)
-	}
+	c.openWithOldD() // A cannot know of the claim yet
 	signed, _ := c.signWith(group.ChainID, group.FirstNonce, &contract, write(0, 5))
 	c.relay(a, signed, ab)
 	c.commit(c.all()...)

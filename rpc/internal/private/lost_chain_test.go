@@ -37,7 +37,7 @@ func TestVotesFromBeforeARestoreDoNotCount(t *testing.T) {
 	c.untilFree(c.all()...)
 	c.wantReceipt(paid, "", a, b)
 	for _, data := range votes { // any account can send these bytes again
-		c.publishRecord(t.Context(), data, common.Address{})
+		c.publishRecord(data)
 	}
 	offer.Decision.Number = 1
 	c.nodes["D"].PublishAlone(t.Context(), offer.Motion)
@@ -103,7 +103,7 @@ func (c *consortium) loseVoteOfA(saved uint64) (repeat func()) {
 	c.stores["A"] = c.copyOf(c.backups["A"].store)
 	c.goBack(saved)
 	return func() {
-		c.publishRecord(c.Context(), vote.Data(), common.Address{})
+		c.publishRecord(vote.Data())
 		offer.Decision.Number = 1
 		c.nodes["D"].PublishAlone(c.Context(), offer.Motion)
 	}

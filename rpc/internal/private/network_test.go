@@ -53,6 +53,10 @@ type network struct {
 	published uint64    // nonce of the account that sends the records
 	delayed   *[][]byte // gets the records instead of the chain; see delaying
 
+	takesRepeats bool                     // see publishOnce
+	firstRecords map[string]*types.Header // the blocks with the nodes' openings and checkpoints
+	keptChanges  map[common.Address]bool  // see keptChange
+
 	recoveryWait   atomic.Int64  // of all nodes, as a time.Duration
 	comparisonWait time.Duration // of the nodes that start later; they never stop waiting by default
 	hasOldMember   bool          // see old_member_test.go
@@ -77,7 +81,8 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 	config := *params.AllDevChainProtocolChanges
 	config.AmsterdamTime, config.BogotaTime = amsterdam, nil
 	n := &network{T: t, geth: rpctest.SocketPath(t, "geth.ipc"), config: &config,
-		nonces: map[common.Address]uint64{}, managers: map[string]*fakeManager{}}
+		nonces: map[common.Address]uint64{}, managers: map[string]*fakeManager{},
+		firstRecords: map[string]*types.Header{}, keptChanges: map[common.Address]bool{}}
 	n.setRecoveryWait(rpctest.Patience)
 	alloc := types.GenesisAlloc{}
 	for i := range 5 {
@@ -100,6 +105,12 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 	return n
 }
 
+// withRepeats lets the second opening or checkpoint of a group into the chain, for the generated tests.
+func (n *network) withRepeats() *network {
+	n.takesRepeats = true
+	return n
+}
+
 // setRecoveryWait sets the time for which requests wait for a node that is behind. It is short only where they are to be refused.
 func (n *network) setRecoveryWait(wait time.Duration) { n.recoveryWait.Store(int64(wait)) }
 
@@ -109,49 +120,6 @@ func (n *network) upgrade(executors ...*Node) *network {
 		n.edit(party, func(m *fakeManager) { m.version = wire.LatestVersion }, executors...)
 	}
 	return n
-}
-
-// publishRecord is the Publisher of all nodes. It adds a block at once, as its callers wait for one.
-func (n *network) publishRecord(_ context.Context, data []byte, _ common.Address) (common.Hash, error) {
-	n.mining.Lock()
-	defer n.mining.Unlock()
-	if n.delayed != nil {
-		*n.delayed = append(*n.delayed, data)
-		return common.Hash{}, nil
-	}
-	tx := types.MustSignNewTx(n.keys[4], types.LatestSigner(n.config), &types.DynamicFeeTx{
-		ChainID: n.config.ChainID, Nonce: n.published, To: &wire.MarkerAddress, Data: data, Gas: 500_000,
-		GasFeeCap: big.NewInt(1e11), GasTipCap: big.NewInt(2e9),
-	})
-	n.published++
-	defer n.chain.Commit()
-	return tx.Hash(), n.chain.Client().SendTransaction(context.Background(), tx)
-}
-
-// delaying keeps the records that are sent during a function from the chain, until the returned one is called.
-func (n *network) delaying(do func()) (land func()) {
-	var records [][]byte
-	n.mining.Lock()
-	n.delayed = &records
-	n.mining.Unlock()
-	do()
-	n.mining.Lock()
-	defer n.mining.Unlock()
-	n.delayed = nil
-	return func() {
-		for _, record := range records {
-			n.publishRecord(n.Context(), record, common.Address{})
-		}
-	}
-}
-
-// untilDelayed waits until delaying has kept back a number of records.
-func (n *network) untilDelayed(count int) {
-	n.until("the records have been sent", func() bool {
-		n.mining.Lock()
-		defer n.mining.Unlock()
-		return len(*n.delayed) >= count
-	})
 }
 
 // deliverNow delivers a transaction that has its nonce, and returns the data of its marker.
@@ -319,7 +287,7 @@ func (n *network) wantValue(contract common.Address, slot, want uint64, executor
 // node opens the executor of a party.
 func (n *network) node(party, store string) *Node {
 	n.Helper()
-	x, err := Open(ledger.Settings{Geth: n.geth, Manager: n.managers[party].socket, Store: store, Publish: n.publishRecord})
+	x, err := Open(ledger.Settings{Geth: n.geth, Manager: n.managers[party].socket, Store: store, Publish: n.publishOnce})
 	if err != nil {
 		n.Fatal(err)
 	}
@@ -365,8 +333,8 @@ func (n *network) commit(executors ...*Node) uint64 {
 	n.Helper()
 	n.mining.Lock()
 	n.chain.Commit()
+	block, err := n.chain.Client().BlockNumber(context.Background()) // before a record can add the next one
 	n.mining.Unlock()
-	block, err := n.chain.Client().BlockNumber(context.Background())
 	if err != nil {
 		n.Fatal(err)
 	}

@@ -49,7 +49,7 @@ type portLife struct {
 }
 
 func newPortLife(t *testing.T, seed uint64) *portLife {
-	l := &portLife{indexer: newIndexer(newNetwork(t, allParties...).upgrade(), seed), parties: allParties}
+	l := &portLife{indexer: newIndexer(newNetwork(t, allParties...).withRepeats().upgrade(), seed), parties: allParties}
 	l.partiesOf, l.oneIn = map[common.Address][]string{}, 2
 	l.awaitTagsOnly(l.all()...)
 	l.publicBox = crypto.CreateAddress(l.account(1), 0)

@@ -28,7 +28,7 @@ var ac, ad = []string{"A", "C"}, []string{"A", "D"}
 func (n *network) signedBy(m *wire.Motion, signers ...string) {
 	n.Helper()
 	data, _ := json.Marshal(tm.Record{Content: m.Decision.Encode(), Parties: m.Parties, Signers: signers, Secret: []byte{1}})
-	if _, err := n.publishRecord(n.Context(), data, common.Address{}); err != nil {
+	if _, err := n.publishRecord(data); err != nil {
 		n.Fatal(err)
 	}
 }

@@ -173,7 +173,7 @@ func TestHoldIsNotRevisitedOnAReplacedChain(t *testing.T) {
 			if !growsMeanwhile {
 				grow()
 			}
-			a, err := Open(ledger.Settings{Geth: socket, Manager: c.managers["A"].socket, Store: store, Publish: c.publishRecord})
+			a, err := Open(ledger.Settings{Geth: socket, Manager: c.managers["A"].socket, Store: store, Publish: c.publishOnce})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -289,7 +289,7 @@ func TestLostNarrowVoteCoversAChange(t *testing.T) {
 			c.commit(a)
 			served := c.receipt(a, tx)
 
-			c.publishRecord(t.Context(), vote.Data(), common.Address{})
+			c.publishRecord(vote.Data())
 			c.castByD(*offer.Motion, 100)
 			c.edit("D", hasLeft, a)
 			c.void(a) // the first vote is withdrawn, so the withheld payload needs another

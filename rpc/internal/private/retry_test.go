@@ -218,9 +218,6 @@ func (c *consortium) replaceFirstMarker(sent *outbox.Outbox) {
 func boxWithNode2(t *testing.T) (*consortium, common.Address, *statedb.Group) {
 	c, a := tagsOnlyPair(t)
 	c.edit("B", func(m *fakeManager) { m.name = "node2" }, c.all()...)
-	// If A asked B to sign, B might publish a second opening. Its block could come at any time, and these tests' ports wait for none.
-	c.signedBy(a.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: a.Block()}, ab, nil), ab...)
-	c.until("the group is open", func() bool { return a.Ledger.Registry.Standing(wire.PartiesHash(ab)).IsFinalAfter(a.Block()) })
 	_, contract := c.private(a, 0, nil, box, "B")
 	c.commit(c.all()...)
 	return c, contract, c.groupAt(a, ab)

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common"
-
 	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -44,7 +42,7 @@ func (c *consortium) openWithoutCheckpoint(d *Node, others []string) {
 		}
 	}
 	data, _ := json.Marshal(tm.Record{Content: m.Decision.Encode(), Parties: m.Parties, Signers: m.Parties, Secret: []byte(id)})
-	if _, err := c.publishRecord(c.Context(), data, common.Address{}); err != nil {
+	if _, err := c.publishRecord(data); err != nil {
 		c.Fatal(err)
 	}
 }

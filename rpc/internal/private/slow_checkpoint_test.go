@@ -42,10 +42,10 @@ func (c *consortium) whileCheckpointIsInPool(meanwhile func()) {
 	c.delaying(func() {
 		c.restartWithAllPayloads()
 		head := c.commit(c.all()...) - 1
-		record = c.delayedRecord(c.nodes["A"], func(d *wire.Decision) bool { return d.Kind == wire.Checkpoint && d.Block >= head })
+		record = c.delayedRecord(func(d *wire.Decision) bool { return d.Kind == wire.Checkpoint && d.Block >= head })
 		meanwhile()
 	})
-	c.publishRecord(c.Context(), record, common.Address{})
+	c.publishRecord(record)
 	c.commit(c.all()...)
 	c.commit(c.all()...)
 }

@@ -226,7 +226,7 @@ func TestWithdrawnVoteStaysWithdrawnAfterARestore(t *testing.T) {
 			a = c.nodes["A"]
 			c.untilSucceeded(a, paid)
 			c.takeAway("D")
-			c.publishRecord(t.Context(), vote.Data(), common.Address{})
+			c.publishRecord(vote.Data())
 			c.castByD(*offer.Motion, 100)
 			c.commit(a)
 			c.wantReceipt(paid, "", a)

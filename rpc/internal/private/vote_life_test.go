@@ -53,7 +53,7 @@ type voteLife struct {
 func newVoteLife(t *testing.T, seed uint64) *voteLife {
 	l := &voteLife{honest: [][]string{{"A"}, ab, abc}[seed%3], deniesC: seed%3 == 2}
 	l.parties = wire.Union(l.honest, []string{"D"})
-	l.consortium = newConsortium(newNetwork(t, l.parties...).upgrade(), seed)
+	l.consortium = newConsortium(newNetwork(t, l.parties...).withRepeats().upgrade(), seed)
 	l.edit("D", func(m *fakeManager) { m.isCutOff = true }) // its digests would stop the contract, as it runs what the others void
 	_, contract := l.private(l.nodes["A"], 0, nil, box, l.parties...)
 	l.contracts = []common.Address{contract}
