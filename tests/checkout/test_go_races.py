@@ -13,7 +13,7 @@ import pytest
 
 from support.paths import ROOT
 
-TESTS_IN_A_PART = 40
+TESTS_IN_A_PART = 25
 
 
 def parts():
@@ -27,8 +27,9 @@ def parts():
 
 @pytest.mark.parametrize(("package", "names"), [*parts()])
 def test_package_has_no_data_race(package, names):
-    arguments = ["-race", "-count=1", f"-run=^({'|'.join(names)})$", f".{package.removeprefix('rpc')}"]
-    command = [sys.executable, ROOT / "scripts/go.py", "test", *arguments]
+    # The processor is the limit here. More tests at once would only bring each of them nearer to its time limits.
+    flags = ["-race", "-short", "-parallel=2", "-count=1", f"-run=^({'|'.join(names)})$"]
+    command = [sys.executable, ROOT / "scripts/go.py", "test", *flags, f".{package.removeprefix('rpc')}"]
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     if done.stdout.startswith("go test: skipped"):
         pytest.skip(done.stdout.strip())

@@ -42,9 +42,17 @@ var lives = flag.Uint64("lives", 3, "number of generated lives with cheats, from
 
 var asksPort = flag.Bool("port", true, "ask the JSON-RPC port in the lives with cheats, which doubles their time")
 
+// lifeCount returns the number of lives of each kind. The run with the race detector is short, as a life takes minutes there.
+func lifeCount() uint64 {
+	if testing.Short() {
+		return 1
+	}
+	return *lives
+}
+
 func TestCheatsBreakNoPromise(t *testing.T) {
 	t.Parallel()
-	for offset := range *lives {
+	for offset := range lifeCount() {
 		t.Run(fmt.Sprint("SEED=", seed()+offset), func(t *testing.T) {
 			t.Parallel()
 			l := newLife(t, seed()+offset)

@@ -21,7 +21,7 @@ import (
 // answers the same or refuses.
 func TestPortKeepsItsAnswers(t *testing.T) {
 	t.Parallel()
-	for offset := range *lives {
+	for offset := range lifeCount() {
 		t.Run(fmt.Sprint("SEED=", seed()+offset), func(t *testing.T) {
 			t.Parallel()
 			l := newPortLife(t, seed()+offset)

@@ -18,7 +18,7 @@ import (
 // parties must agree, and their votes must free the group once D is expelled.
 func TestVotesKeepReceipts(t *testing.T) {
 	t.Parallel()
-	for offset := range *lives {
+	for offset := range lifeCount() {
 		t.Run(fmt.Sprint("SEED=", seed()+offset), func(t *testing.T) {
 			t.Parallel()
 			l := newVoteLife(t, seed()+offset)
