@@ -157,12 +157,19 @@ func TestNodeKeepsNoRecordOfAStrangerAndFewOfAParty(t *testing.T) {
 func TestTextOfANoticeIsReadOnlyUpToTheSizeOfAProposal(t *testing.T) {
 	t.Parallel()
 	_, a, _, d := finalBoxes(t)
-	for size, isRead := range map[int]bool{2 << 20: true, 2<<20 + 2*statedb.AttachmentPartBytes: false} {
+	// The tests' payloads are tiny, and would take minutes to fill 2 MiB. So most of the limit counts as used.
+	used := 2<<20/statedb.AttachmentPartBytes - 3
+	rest := 2<<20 - used*statedb.AttachmentPartBytes
+	for size, isRead := range map[int]bool{rest: true, rest + 2*statedb.AttachmentPartBytes: false} {
+		mayRead := statedb.PayloadsOfAProposal()
+		for range used {
+			mayRead(nil)
+		}
 		name, err := statedb.Attach(t.Context(), d.Manager, abd, make([]byte, size))
 		if err != nil {
 			t.Fatal(err)
 		}
-		text, missing, err := statedb.ReadAttachment(t.Context(), a.Manager, abd, name, statedb.PayloadsOfAProposal())
+		text, missing, err := statedb.ReadAttachment(t.Context(), a.Manager, abd, name, mayRead)
 		if (len(text) == size) != isRead || missing != nil || err != nil {
 			t.Error(size, len(text), missing, err)
 		}
