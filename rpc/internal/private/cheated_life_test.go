@@ -260,13 +260,14 @@ func (l *life) answerChanges(approves bool) {
 	for party, x := range l.nodes {
 		changes, _ := x.PartyChanges()
 		for _, change := range changes {
-			switch {
+			switch p := x.ProposalAt(&change.Address); {
 			case change.State != ledger.ChangeOpen || l.isExpelled && !slices.Contains(honestParties, party):
 			case change.IsNotice:
 				x.AnswerNotice(l.Context(), change.Address, false)
-			case !approves && !x.ProposalAt(&change.Address).IsTagged: // it keeps its parties from becoming a final group
+			case p == nil: // the node has undone its block since it has listed the changes
+			case !approves && !p.IsTagged: // it keeps its parties from becoming a final group
 				l.try(party, &change.Address, statedb.ExtensionVote(false), nil)
-			case approves && !change.HasApproved && wire.Overlaps(x.ProposalAt(&change.Address).After(), honestParties):
+			case approves && !change.HasApproved && wire.Overlaps(p.After(), honestParties):
 				l.noteApproval(party, change.ChangeRequest)
 				l.try(party, &change.Address, statedb.ExtensionVote(true), nil)
 			}
