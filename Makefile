@@ -17,7 +17,7 @@ bin := .venv/bin
 compile := $(bin)/uv pip compile --quiet --universal --no-strip-extras --python-version 3.11 --generate-hashes \
 	--no-emit-index-url --no-emit-find-links --no-header
 
-.PHONY: help up down test test-go test-python test-costly test-all bench lint format lock contracts protocol docs site clients outdated release setup setup-dev
+.PHONY: help up down test test-go test-python test-costly test-costly-go test-costly-python test-all bench lint format lock contracts protocol docs site clients outdated release setup setup-dev
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-12s %s\n", $$1, $$2 }'
@@ -30,11 +30,11 @@ down: setup ## Stop the nodes; their chain and keys stay
 	@$(bin)/quorumkit down $(DIR)
 
 # Each half leaves a processor idle at times: Go while it compiles one large package, and pytest while it collects.
-test: setup-dev ## Run the unit tests of Go and Python, and a real network (PYTEST_ARGS="-k verify")
+test: setup-dev ## Run the quick tests of Go and Python, and a real network (PYTEST_ARGS="-k verify")
 	@$(MAKE) --no-print-directory --jobs 2 --keep-going test-go test-python
 
 test-go: setup-dev
-	@$(bin)/python scripts/go.py test ./...
+	@$(bin)/python scripts/go.py test-quick
 
 # The real networks take longest, so they begin first. Each worker imports all files that pytest is given.
 unit_and_smoke = $(shell grep -rl --include='*.py' mark.smoke tests/network) tests/unit
@@ -44,6 +44,12 @@ test-python: setup-dev
 	@$(bin)/python -m pytest $(unit_and_smoke) -m "(smoke or not network) and not costly and not slow" $(workers) $(PYTEST_ARGS)
 
 test-costly: setup-dev ## Run the unit tests that take too long for `make test`
+	@$(MAKE) --no-print-directory --jobs 2 --keep-going test-costly-go test-costly-python
+
+test-costly-go: setup-dev
+	@$(bin)/python scripts/go.py test-costly
+
+test-costly-python: setup-dev
 	@$(bin)/python -m pytest $(unit_and_smoke) -m "(smoke or not network) and costly and not slow" $(workers) $(PYTEST_ARGS)
 
 test-all: ## Run all checks and tests, which takes hours; needs Docker and a cluster (see `.ci/run --help`)

@@ -7,6 +7,7 @@ of the changed areas. `.ci/run all` has every test.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -76,6 +77,10 @@ _GUESS_ALONE, _GUESS_IN_GROUP, _GUESS_TEMPLATE = 45, 5, 1
 """Seconds for a test that was never measured: with a network of its own, with that of an earlier test, and with Helm
 alone."""
 
+COSTLY_SHARE = 0.15
+"""Share of the unit tests' functions that `make test` leaves out for their duration. Unlike a limit in seconds, it
+selects about the same tests on any machine."""
+
 Kind = Literal["make", "core", "usual", "slow", "release"]
 
 
@@ -143,6 +148,18 @@ class Plan:
 
 def file_of(test: str) -> str:
     return test.partition("::")[0]
+
+
+def function_of(test: str) -> str:
+    return test.partition("[")[0]
+
+
+def slowest_functions(durations: Mapping[str, float]) -> list[str]:
+    """Returns the test functions that take longest with all their cases."""
+    seconds: Counter[str] = Counter()
+    for test, each in durations.items():
+        seconds[function_of(test)] += each
+    return sorted(function for function, _ in seconds.most_common(int(COSTLY_SHARE * len(seconds))))
 
 
 def _matches(test: str, patterns: Iterable[str]) -> bool:

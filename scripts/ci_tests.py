@@ -24,10 +24,11 @@ from pathlib import Path
 
 import pytest
 
-from ci_plan import Case, Group, Plan, form_groups, plan_all, plan_commit
+from ci_plan import Case, Group, Plan, form_groups, plan_all, plan_commit, slowest_functions
 from ci_results import ROOT, Result, git, read_results, summarise, write_result
 
 DURATIONS = ROOT / ".ci/seconds.json"
+COSTLY = ROOT / ".ci/costly.txt"
 
 _NETWORK_OF_THE_SESSION = "started_bank"
 """The tests of containers share this fixture's network. Other fixtures of the session only provide programs."""
@@ -149,6 +150,15 @@ def store_durations(cases: Sequence[Case], results: Sequence[Result], *, is_comp
     DURATIONS.write_text(json.dumps(durations, indent=1, sort_keys=True) + "\n", encoding="utf-8")
 
 
+def store_costly(cases: Sequence[Case], results: Sequence[Result]) -> None:
+    """Stores the slowest unit tests among those that no marker in their source keeps out of `make test`."""
+    unit = (case for case in cases if case.kind == "make" and "smoke" not in case.markers)
+    own = {case.id for case in unit if "costly" not in case.markers or "measured_costly" in case.markers}
+    durations = {each.test: each.seconds for each in results if each.test in own}
+    if len(durations) == len(own):
+        COSTLY.write_text("".join(f"{each}\n" for each in slowest_functions(durations)), encoding="utf-8")
+
+
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         ".ci/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter, allow_abbrev=False
@@ -203,6 +213,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     found = read_results(results)
     if options.write:
         store_durations(cases, found, is_complete=not selection)
+        if not selection:
+            store_costly(cases, found)
     required = of_make.union(*(each.tests for each in chain(plan.required, started)))
     code, lines = summarise([case.id for case in cases], required, found)
     results.with_name("summary.txt").write_text("\n".join(lines) + "\n", encoding="utf-8")

@@ -1,6 +1,6 @@
 """Prints the tests' coverage, with branches, and fails if it is below the minimum.
 
-    .venv/bin/python scripts/coverage_floor.py  # after `make test-python test-costly PYTEST_ARGS="--cov --cov-append"`
+    .venv/bin/python scripts/coverage_floor.py  # after `make test test-costly PYTEST_ARGS="--cov --cov-append"`
 
 The minimum is `fail_under` in pyproject.toml, and may never be lowered: that fails too. If the coverage is a point or
 more above it, the script suggests to raise it.

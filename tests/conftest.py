@@ -9,7 +9,9 @@ import signal
 import pytest
 from hypothesis import HealthCheck, settings
 
+from ci_plan import function_of
 from support import evidence, leftovers
+from support.paths import ROOT
 
 # No deadline: the time of an example depends more on the machine's load than on the code. Drawing one is not
 # timed either, as in a new clone the first draw parses all our modules for their constants.
@@ -48,6 +50,16 @@ def pytest_collection():
     finally:
         gc.freeze()
         gc.enable()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Marks the unit tests as costly that were the slowest in the last `.ci/run --write`."""
+    slowest = set((ROOT / ".ci/costly.txt").read_text(encoding="utf-8").splitlines())
+    for item in items:
+        if function_of(item.nodeid) in slowest and not item.get_closest_marker("costly"):
+            item.add_marker("costly")
+            item.add_marker("measured_costly")
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -5,22 +5,21 @@ case has a part of one package, and a package that grows gets more parts.
 """
 
 import math
-import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+import go_tests
 from support.paths import ROOT
 
 TESTS_IN_A_PART = 25
 
 
 def parts():
-    for folder in sorted({path.parent for path in ROOT.glob("rpc/**/*_test.go")}):
-        text = "".join(path.read_text(encoding="utf-8") for path in sorted(folder.glob("*_test.go")))
-        names = re.findall(r"^func ((?!TestMain\()(?:Test|Fuzz|Example)\w*)\(", text, re.MULTILINE)
-        package, count = str(folder.relative_to(ROOT)), math.ceil(len(names) / TESTS_IN_A_PART)
+    for folder, names in go_tests.tests_by_package(ROOT / "rpc").items():
+        package, count = str(Path("rpc", folder)), math.ceil(len(names) / TESTS_IN_A_PART)
         for part in range(count):
             yield pytest.param(package, names[part::count], id=f"{package}-{part + 1}")
 

@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+import ci_tests
+from ci_plan import Case
 from ci_results import Result, summarise
 from support.paths import ROOT
 
@@ -87,6 +89,20 @@ def test_usual_run_names_what_it_left_out_and_runs_changed_tests_if_there_is_tim
     ]
     code, summary = run("commit", "--turn=0", "--seconds=1000", "--continue")
     assert (code, summary.splitlines()[0]) == (0, "1 tests left out; `.ci/run all` runs them:")
+
+
+def test_slowest_unit_tests_become_costly_and_others_return(tmp_path, monkeypatch):
+    monkeypatch.setattr(ci_tests, "COSTLY", tmp_path / "costly.txt")
+    listed = ["costly", "measured_costly"]
+    rows = [("marked", 9, ["costly"]), ("network", 9, ["smoke"]), ("still", 5, listed), ("improved", 1, listed)]
+    rows += [(f"table[{number}]", 1, []) for number in range(3)] + [(f"usual{number}", 2, []) for number in range(12)]
+    cases = [Case(f"tests/unit/a.py::{name}", frozenset(markers)) for name, _, markers in rows]
+    results = [Result(f"tests/unit/a.py::{name}", seconds=seconds) for name, seconds, _ in rows]
+
+    ci_tests.store_costly(cases, results[:-1])
+    assert not ci_tests.COSTLY.exists(), "an incomplete run says nothing about the other tests"
+    ci_tests.store_costly(cases, results)
+    assert ci_tests.COSTLY.read_text().split() == ["tests/unit/a.py::still", "tests/unit/a.py::table"]
 
 
 @pytest.mark.parametrize(
