@@ -8,6 +8,7 @@ encodings than UTF-8 are refused, not guessed.
 from __future__ import annotations
 
 import codecs
+import io
 import os
 import string
 import sys
@@ -15,6 +16,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from quorumkit.errors import UsageError
+
+_PIECE_SIZE = 2**20
 
 MAX_TEXT_SIZE = 2**20
 """Maximum bytes of a text that a user types, such as a passphrase or a list of words."""
@@ -63,10 +66,15 @@ def read_stdin() -> str:
 
 def read_stream(stream: BinaryIO, source: object, *, max_size: int = MAX_TEXT_SIZE) -> str:
     """Reads the rest of a stream as text, like `read_text`."""
-    content = stream.read(max_size + 1)
-    if len(content) > max_size:
+    content = io.BytesIO()
+    # In pieces, as `read` reserves the memory for all that it is asked for.
+    while piece := stream.read(size := min(_PIECE_SIZE, max_size + 1 - content.tell())):
+        content.write(piece)
+        if len(piece) < size:  # a terminal would wait for a second Ctrl-D
+            break
+    if content.tell() > max_size:
         raise UnreadableTextError(f"{source}: more than {max_size:,} bytes", hint="check that it is the right file")
-    return decode_text(content, source)
+    return decode_text(content.getvalue(), source)
 
 
 def read_variable(name: str) -> str | None:

@@ -201,3 +201,11 @@ def test_accounts_that_are_exported_again_get_the_new_password(tmp_path: Path, m
 def test_decoded_text_names_its_source() -> None:
     with pytest.raises(UnreadableTextError, match="standard input: line 1"):
         decode_text(b"\xff", "standard input")
+
+
+@pytest.mark.parametrize("size", [2, 2**20, 2**21 + 1])
+def test_memory_depends_on_the_file_and_not_on_the_limit(tmp_path: Path, size: int) -> None:
+    (path := tmp_path / "file").write_text("a" * size)
+    assert len(read_text(path, max_size=2**60)) == len(read_text(path, max_size=size)) == size
+    with pytest.raises(UnreadableTextError, match="more than"):
+        read_text(path, max_size=size - 1)
