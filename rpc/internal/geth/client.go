@@ -94,7 +94,7 @@ func (c *Client) Do(ctx context.Context, req *jsonrpc.Request) ([]byte, error) {
 	}
 	response, err := c.roundTrip(ctx, append(req.Encode(), '\n'), !req.IsNotification()) // the signer reads lines
 	c.noteMissed(req, response)
-	return response, err
+	return c.explainOldState(ctx, req, response), err
 }
 
 // Batch sends requests in one message. It returns the responses in the same order, with nil for a notification.
@@ -117,7 +117,7 @@ func (c *Client) Batch(ctx context.Context, reqs []*jsonrpc.Request) ([][]byte, 
 	}
 	responses := make([][]byte, len(reqs))
 	for i, element := range elements {
-		responses[calls[i]] = append([]byte(element.Raw), '\n')
+		responses[calls[i]] = c.explainOldState(ctx, reqs[calls[i]], append([]byte(element.Raw), '\n'))
 	}
 	return responses, nil
 }
