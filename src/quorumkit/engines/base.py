@@ -154,9 +154,9 @@ class Engine(EngineProfile, Protocol):
         """Returns the reason for the client's exit, if a line of its log has it; also for the `setup_commands`."""
         ...
 
-    def console_command(self, binary: Path, *, script: str | None, execute: str | None) -> list[str]:
+    def console_command(self, binary: Path, *, script: str | None, execute: str | None, folder: Path) -> list[str]:
         """Returns the command for the client's JavaScript console on the running node. The console loads `script`
-        first. With `execute`, it prints the value of that expression and exits."""
+        first. With `execute`, it prints the value of that expression and exits. `loadScript` looks in `folder`."""
         ...
 
 

@@ -70,16 +70,14 @@ def token_contract(holders: Sequence[bytes]) -> str:
     )
 
 
-def console_script() -> str:
-    """JavaScript for a client's console that defines `storage` (ABI, code, deploy, at)."""
-    return (
-        files(__package__)
-        .joinpath("solidity", "storage.js")
-        .read_text(encoding="utf-8")
-        .replace(
-            "/*ARTIFACT*/", files(__package__).joinpath("solidity", "Storage.json").read_text(encoding="utf-8").strip()
-        )
-    )
+def console_script(node_directory: str) -> str:
+    """JavaScript for a client's console that defines `storage` (ABI, code, deploy, at), and extends `loadScript`."""
+
+    def read(name: str) -> str:
+        return files(__package__).joinpath("solidity", name).read_text(encoding="utf-8")
+
+    loading = read("load_script.js").replace("/*NODE_DIRECTORY*/", json.dumps(node_directory))
+    return loading + read("storage.js").replace("/*ARTIFACT*/", read("Storage.json").strip())
 
 
 # Predeploys: well-known contracts that tools expect at the same address on every chain. They are part of the genesis.

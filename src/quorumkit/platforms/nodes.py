@@ -649,7 +649,7 @@ def client_console(directory: Path, *, state: Path, binary: Path | None, execute
     if found is None or not (directory / engine.ipc).exists():
         raise NotRunningError(f"{record.name}: the client is not running", hint=f"see `quorumkit logs {record.name}`")
     # The script runs with the node's rights, so it must be in a directory that nobody else can write to, not in /tmp.
-    script = private_directory(state).absolute() / "console.js"
-    write_atomic(script, console_script().encode(), mode=SECRET_MODE, durable=False)
-    command = engine.console_command(found.path, script=str(script), execute=execute)
+    script = private_directory(state).absolute() / f"console-{record.name}.js"
+    write_atomic(script, console_script(str(directory.absolute())).encode(), mode=SECRET_MODE, durable=False)
+    command = engine.console_command(found.path, script=str(script), execute=execute, folder=Path.cwd())
     return Command(command, directory, failure=None if execute is None else engine.console_failure)

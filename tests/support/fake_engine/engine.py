@@ -173,7 +173,7 @@ class FakeEngine:
     def exit_reason(self, line: str) -> str | None:
         return line.removeprefix("Fatal: ") if line.startswith("Fatal: ") else None
 
-    def console_command(self, binary: Path, *, script: str | None, execute: str | None) -> list[str]:
+    def console_command(self, binary: Path, *, script: str | None, execute: str | None, folder: Path) -> list[str]:
         return [str(binary)]
 
 

@@ -236,8 +236,8 @@ class GethEngine:
 
         return exit_reason(line)
 
-    def console_command(self, binary: Path, *, script: str | None, execute: str | None) -> list[str]:
-        command = [str(binary), *self._console_flags, "attach", "--datadir", "data"]
+    def console_command(self, binary: Path, *, script: str | None, execute: str | None, folder: Path) -> list[str]:
+        command = [str(binary), *self._console_flags, "attach", "--datadir", "data", "--jspath", str(folder)]
         if script:
             command += ["--preload", script]
         if execute is not None:
