@@ -28,7 +28,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: |
-            3.x
+            3.14
             3.11
       - uses: actions/setup-go@v6
         with:
@@ -70,3 +70,21 @@ jobs:
             build/ci/*/*.txt
             build/ci/*/results.jsonl
             build/ci/failures
+
+  # What a developer does on a Mac. The other tests need Linux.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - name: Start and verify five nodes
+        run: make up down
+      - name: Follow the tutorial, and use the pytest fixture
+        run: |
+          make setup-dev
+          .venv/bin/pytest tests/network/test_macos.py

@@ -29,6 +29,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import minor_line
 from quorumkit.util.files import cache_directory, sha256_of, to_json, write_atomic
 from quorumkit.util.reporting import Finding, Progress
+from quorumkit.util.systems import require_linux
 
 CLIENTS_PACKAGE = "quorumkit_clients"
 CLIENTS_LIST = "programs.json"
@@ -162,6 +163,7 @@ def take_from_image(
     """
     from quorumkit.util.commands import docker
 
+    require_linux(f"{name} from {image}", otherwise="select a binary for this system with --engine-binary")
     progress(f"copying {name} from {image} (once)")
     path = _copy_path(profile, version, image)
     path.parent.mkdir(parents=True, exist_ok=True)

@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from quorumkit.engines.go_cache import find_built, keep, remove_unused
-from quorumkit.engines.go_flags import flags_for, links_c, memory_for_each_tool, processors
+from quorumkit.engines.go_flags import flags_for, links_c, links_statically, memory_for_each_tool, processors
 from quorumkit.engines.go_program import GoProgram, write_source
 from quorumkit.engines.go_toolchain import GoToolchain, go_from_wheel, go_on_path
 from quorumkit.errors import EngineError
@@ -35,7 +35,7 @@ _MOST_CORES = 8
 
 
 def build(programs: Sequence[GoProgram], progress: Progress) -> None:
-    """Builds the programs that are not in the cache yet: static binaries, with no need for a C compiler. One progress
+    """Builds the programs that are not in the cache yet, with no need for a C compiler. One progress
     line covers all of them.
 
     Raises:
@@ -288,7 +288,8 @@ def _compile_with(program: GoProgram, build: _Build, folder: Path, *, c: bool) -
     output = folder / "built"
     flags, environment = flags_for(program, build.toolchain, folder, c=c)
     environment["GOTMPDIR"] = str(folder)
-    flags.append(f"-ldflags={program.ldflags}{' -linkmode=external -extldflags=-static' if c else ''}")
+    static = " -linkmode=external -extldflags=-static" if c and links_statically(program.machine) else ""
+    flags.append(f"-ldflags={program.ldflags}{static}")
     messages: list[str] = []
     with build.go(["build", "-v", *flags, "-o", str(output), program.package], folder, environment) as process:
         assert process.stderr is not None

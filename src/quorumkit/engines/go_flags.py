@@ -13,6 +13,7 @@ import psutil
 from quorumkit.engines.go_program import GO_ARCHITECTURES, GoProfile, GoProgram
 from quorumkit.engines.go_toolchain import GoToolchain
 from quorumkit.util.control_groups import process_limit
+from quorumkit.util.systems import is_linux
 
 _NO_DEBUG_INFO = "-dwarf=false"
 """The linker would drop that information anyway (`-w`)."""
@@ -59,9 +60,15 @@ def c_compiler(machine: str | None) -> str:
     return f"{machine}-linux-gnu-gcc" if machine else os.environ.get("CC") or "cc"
 
 
+def links_statically(machine: str | None) -> bool:
+    """Returns whether a program contains the C library, so that it runs in any image. macOS has no static one."""
+    return bool(machine) or is_linux()
+
+
 def links_c(folder: Path, machine: str | None = None) -> bool:
-    """Returns whether the C compiler can create static binaries, which needs the C library's static version too."""
-    command = [c_compiler(machine), "-static", "-x", "c", "-", "-o", str(folder / "tried")]
+    """Returns whether the C compiler can link programs, which on Linux needs the C library's static version too."""
+    static = ["-static"] if links_statically(machine) else []
+    command = [c_compiler(machine), *static, "-x", "c", "-", "-o", str(folder / "tried")]
     source = b"int main(void) { return 0; }"
     try:
         done = subprocess.run(command, input=source, capture_output=True, timeout=60, check=False)

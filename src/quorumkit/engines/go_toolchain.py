@@ -27,10 +27,12 @@ have none."""
 
 WHEEL_VERSION = "1.27.3"
 WHEEL_SHA256 = {
-    "x86_64": "ae9a8cfefeacb582f53ff489a3b83d729256a284ac0f7f37b179216ac4bcb69d",
-    "aarch64": "4b2509fd16aa094115a65d1987b179dc39c15a030fdcd67d61933f37637277af",
+    ("linux", "x86_64"): "ae9a8cfefeacb582f53ff489a3b83d729256a284ac0f7f37b179216ac4bcb69d",
+    ("linux", "aarch64"): "4b2509fd16aa094115a65d1987b179dc39c15a030fdcd67d61933f37637277af",
+    ("darwin", "x86_64"): "553c8e419eabe5f212eb20e1dd9ef6f4e496647766a009de23d86a86acebc044",
+    ("darwin", "arm64"): "57dd9899a6784e40d7aae726bddeaa5d802ca1d9cd434ee08878dc2726bbdc09",
 }
-"""SHA-256 of that version's manylinux wheel, by machine (platform.machine())."""
+"""SHA-256 of that version's wheel, by `sys.platform` and `platform.machine()`."""
 
 _OTHER_GO = (
     f"install the latest Go {NEWEST[0]}.{NEWEST[1]}, have a later Go fetch it with GOTOOLCHAIN=go{WHEEL_VERSION}, "
@@ -68,7 +70,7 @@ def supported(oldest: tuple[int, int]) -> str:
 
 def wheel_digest() -> str | None:
     """Returns the SHA-256 of the wheel for this machine; None if there is no such wheel."""
-    return WHEEL_SHA256.get(platform.machine()) if sys.platform == "linux" else None
+    return WHEEL_SHA256.get((sys.platform, platform.machine()))
 
 
 def go_on_path(oldest: tuple[int, int] = OLDEST) -> GoToolchain | None:

@@ -17,11 +17,12 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
 from quorumkit.errors import NodeError
-from quorumkit.faults.fault import KINDS, Fault, Kind
+from quorumkit.faults.fault import KINDS, LINUX_KINDS, Fault, Kind
 from quorumkit.faults.linux import Delay, Link, cut, let_through, links_of, reached, shift_clock
 from quorumkit.faults.private_stores import hide_private_stores, restore_private_stores
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.util.files import to_json, write_atomic
+from quorumkit.util.systems import require_linux
 from quorumkit.util.tasks import run_in_thread
 
 if TYPE_CHECKING:
@@ -407,6 +408,8 @@ class Faults:
             await self._put(fault)
 
     async def _put(self, fault: Fault) -> None:
+        if fault.kind in LINUX_KINDS:
+            require_linux(f"the fault {fault.kind}", otherwise="use the fault kill or pause")
         if fault.kind not in _OF_LINES and not self.subject.pids(fault.processes):
             raise NodeError(f"{self.subject.status.name}: not running")
         await self._heal(_CUTTING if fault.kind in _CUTTING else [fault.kind])

@@ -7,6 +7,8 @@ from typing import Any, Literal, get_args
 
 Kind = Literal["kill", "pause", "partition", "loss", "delay", "clock", "disk-full", "corrupt", "lost-private-data"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
+LINUX_KINDS: tuple[Kind, ...] = ("partition", "loss", "delay", "clock", "disk-full")
+"""Faults that need system calls of Linux."""
 
 _MAX_AHEAD = 2**31 - 1  # seconds
 

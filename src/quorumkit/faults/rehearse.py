@@ -35,6 +35,7 @@ from quorumkit.operations.waiting import startup_timeout, wait_until_complete
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Curve, Progress, chart, page, table
+from quorumkit.util.systems import is_linux
 
 RATE = 4.0
 """Transactions per second."""
@@ -48,7 +49,7 @@ _LATEST = 800
 """Maximum latency to add, in milliseconds."""
 
 _ALWAYS: tuple[Kind, ...] = ("kill", "pause", "disk-full")
-"""Faults that every system supports."""
+"""Faults that need no trial."""
 
 _TRIALS: Mapping[tuple[Kind, ...], Fault] = {
     ("partition", "loss", "delay"): Fault("loss", seconds=0.1, percent=1),
@@ -182,6 +183,9 @@ async def rehearse(
     if not consensus_of(kind).survives_full_disk:
         kinds.remove("disk-full")
         result.left_out.append(f"disk-full: a {kind} member may have to be added to the cluster again after it")
+    elif network.spec.runtime == "process" and not is_linux():  # a trial would end the node's client
+        kinds.remove("disk-full")
+        result.left_out.append("the fault disk-full runs only on Linux")
     for more, trial in _TRIALS.items():
         try:
             await put_fault(network, trial, [network.plan.nodes[0].name])

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import os
 import ssl
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
@@ -18,6 +17,7 @@ from quorumkit.errors import UsageError
 from quorumkit.model.link_spec import LinkSpec
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.certificates import expiry_of, issuer_of, read_pem
+from quorumkit.util.memory_files import memory_file
 from quorumkit.util.text import read_text
 
 _PROTOCOL = "quorumkit-exchange/1"
@@ -63,9 +63,8 @@ class LinkAccess:
 
 
 def _load_certificate(context: ssl.SSLContext, certificate: str) -> None:
-    with os.fdopen(os.memfd_create("key"), "wb", buffering=0) as file:  # Python takes keys only from files
-        file.write(certificate.encode())
-        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+    with memory_file(certificate.encode()) as (_, path):  # Python takes keys only from files
+        context.load_cert_chain(path)
 
 
 @lru_cache(maxsize=1)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
-import errno
 import fcntl
 import json
 import os
@@ -45,6 +43,7 @@ from quorumkit.model.seal import (
 from quorumkit.model.stores import PRIVATE_HISTORY
 from quorumkit.util.credentials import updated, without_credentials
 from quorumkit.util.files import SECRET_MODE, private_directory, remove_abandoned, sync_directory, write_atomic
+from quorumkit.util.memory_files import memory_file
 from quorumkit.util.tasks import Backoff
 
 WAITING = "waiting for its key service"
@@ -279,29 +278,12 @@ def handed_over(directory: Path, keys: Sequence[KeyFile]) -> Iterator[Handover]:
     with contextlib.ExitStack() as stack:
         for key, path in [(each, path) for each in keys for path in sorted(directory.glob(each.pattern))]:
             if is_sealed(path):
-                descriptor, readable = stack.enter_context(_memory_file(read_key(path)))
+                descriptor, readable = stack.enter_context(memory_file(read_key(path)))
                 handover.descriptors.append(descriptor)
                 by_path[os.path.realpath(path)] = readable
                 handover.variables[key.variable or INHERITED] = readable if key.variable else json.dumps(by_path)
                 handover.arguments += [f"{key.flag}={readable}"] if key.flag else []
         yield handover
-
-
-_CLOSE_ON_EXEC = 1
-"""`MFD_CLOEXEC` in linux/memfd.h."""
-
-
-@contextlib.contextmanager
-def _memory_file(content: bytes) -> Iterator[tuple[int, str]]:
-    """Yields the descriptor of a file in memory, and its path for a child that inherits the descriptor. Calls the C
-    library, as Pythons that were built for old systems, such as conda-forge's, lack `os.memfd_create`."""
-    if (create := getattr(ctypes.CDLL(None, use_errno=True), "memfd_create", None)) is None:
-        raise OSError(errno.ENOSYS, "the C library has no memfd_create")
-    if (descriptor := create(b"key", _CLOSE_ON_EXEC)) < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    with os.fdopen(descriptor, "wb", buffering=0) as file:
-        file.write(content)
-        yield descriptor, f"/proc/self/fd/{descriptor}"
 
 
 def _try_handover() -> None:
@@ -312,7 +294,7 @@ def _try_handover() -> None:
     """
     script = "import sys; sys.exit(open(sys.argv[1]).read() != 'trial')"
     try:
-        with _memory_file(b"trial") as (descriptor, path):
+        with memory_file(b"trial") as (descriptor, path):
             command = [sys.executable, "-I", "-S", "-c", script, path]
             if subprocess.run(command, pass_fds=[descriptor], capture_output=True, check=False).returncode == 0:
                 return

@@ -40,6 +40,7 @@ from quorumkit.model.node_record import (
     read_record,
     record_build,
 )
+from quorumkit.model.seal import if_sealing
 from quorumkit.model.spec import NetworkSpec, gateway_endpoint
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.control import HEALTH_PORT_VARIABLE, SOCKET_NAME
@@ -56,6 +57,7 @@ from quorumkit.platforms.storage import Inventory
 from quorumkit.util.addresses import LOOPBACK, Endpoint
 from quorumkit.util.files import private_directory, read_json, to_json, write_atomic, write_if_changed
 from quorumkit.util.reporting import Progress
+from quorumkit.util.systems import require_linux, require_linux_for_link
 
 if TYPE_CHECKING:
     from quorumkit.platforms.member_ports import MemberPorts
@@ -94,6 +96,10 @@ class ProcessPlatform:
         if progress is None:
             return self._build(self._find(requested.version, override=self._binary, image=requested.image))
         check_may_start(self._directory)
+        if self._spec.link.port:
+            require_linux_for_link()
+        if if_sealing(self._spec.keys):
+            require_linux("a node with sealed keys", otherwise=f"remove keys.seal from {SPEC_NAME}")
         binary = installer.install(requested.version, override=self._binary, image=requested.image, progress=progress)
         if self._spec.gateway and shutil.which("haproxy") is None:
             raise RuntimeUnavailableError(

@@ -7,6 +7,7 @@ import contextlib
 import errno
 import os
 import socket
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -70,7 +71,7 @@ async def is_answered(socket: Path, path: str, word: str) -> bool:
 # Unix sockets that only their owner can open, also in deep directories.
 #
 # A socket's path can have at most 107 bytes (unix(7), sun_path). Longer paths are reached through the descriptor of
-# their directory, which has a short name under /proc.
+# their directory, which has a short name under /proc. macOS allows 103 bytes, and gets a symbolic link instead.
 
 
 _MAX_LENGTH = 100
@@ -98,12 +99,16 @@ def short_socket_path(path: Path) -> Iterator[str]:
     name = os.fspath(path)
     if len(os.fsencode(name)) <= _MAX_LENGTH:
         yield name
-        return
-    directory = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
-    try:
-        yield f"/proc/self/fd/{directory}/{path.name}"
-    finally:
-        os.close(directory)
+    elif hasattr(os, "O_PATH"):
+        directory = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
+        try:
+            yield f"/proc/self/fd/{directory}/{path.name}"
+        finally:
+            os.close(directory)
+    else:
+        with tempfile.TemporaryDirectory(prefix="quorumkit-socket-", dir="/tmp") as folder:  # TMPDIR may be too long
+            Path(folder, "to").symlink_to(path.parent.absolute())
+            yield f"{folder}/to/{path.name}"
 
 
 def bound_socket(path: Path) -> socket.socket:

@@ -146,7 +146,7 @@ def test_nothing_is_sealed_on_a_machine_that_could_not_start_the_node(
     node: Path, wanted: KeysSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = contents(node)
-    monkeypatch.setattr(sealing.ctypes, "CDLL", lambda *_, **__: object())
+    monkeypatch.setattr("ctypes.CDLL", lambda *_, **__: object())
     with pytest.raises(NodeError, match=r"the keys stay as they are.*no memfd_create"):
         seal_node(node, wanted)
     assert contents(node) == before

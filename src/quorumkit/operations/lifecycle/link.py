@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from quorumkit.errors import NodeError, PortError, RpcError, UsageError, is_unknown_method
+from quorumkit.errors import NodeError, PortError, RpcError, is_unknown_method
 from quorumkit.membership.invitations import Invitation
 from quorumkit.membership.link_access import missing_name, read_access
 from quorumkit.membership.store import ExchangeStore
@@ -17,6 +16,7 @@ from quorumkit.platforms.compose.member import check_link_in_container
 from quorumkit.platforms.member_ports import address_for, bind_address, member_ports
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.ports import can_listen, first_free_port, why_not_free
+from quorumkit.util.systems import is_linux, require_linux_for_link
 
 _USUAL_PORT = 8443
 _ALL_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104
@@ -26,7 +26,7 @@ def newcomer_fields(invitation: Invitation, own: NetworkSpec) -> Mapping[str, An
     """Returns the field that gives a newcomer a link if the issuer has one, unless its `own` settings decide that. It
     takes the issuer's port if it can, as the members' firewalls already let them dial that."""
     if invitation.link:
-        _check_system()
+        require_linux_for_link()
     if not invitation.link or own.link.port is not None:
         return {}
     try:
@@ -44,7 +44,7 @@ def check_link(spec: NetworkSpec, link: LinkSpec, *, has_port: bool = False) -> 
         PortError: the port is not available.
     """
     if link.port:
-        _check_system()
+        require_linux_for_link()
     access, host = read_access(link), spec.member and spec.member.host
     if link.port and host and not access.names(host):
         raise missing_name(host)
@@ -61,11 +61,6 @@ def check_founder(spec: NetworkSpec) -> None:
         check_link(spec, spec.link)
     except PortError as error:
         raise PortError(error.message, hint=f"repeat the command with another --link-port; or {error.hint}") from None
-
-
-def _check_system() -> None:
-    if sys.platform != "linux":  # it needs abstract sockets, files in memory, and all of 127.0.0.0/8
-        raise UsageError("a node with a link runs only on Linux", hint="run it on a Linux machine, or in a virtual one")
 
 
 async def check_restart(network: OpenNetwork) -> None:
@@ -91,7 +86,7 @@ def _check_address(spec: NetworkSpec, node: Path) -> None:
     be tried, as the node itself has them until it stops."""
     import psutil
 
-    if spec.member is None or spec.member.host is None:
+    if spec.member is None or spec.member.host is None or not is_linux():  # macOS shows all sockets only to root
         return
     own = [each for each in ExchangeStore(node).read_documents() if each.ordinal == spec.member.ordinal]
     if not own or (before := address_for(own[-1].host)) in (after := bind_address(spec), *_ALL_ADDRESSES):

@@ -41,7 +41,8 @@ def test_founder_can_repeat_the_command_with_another_port(taken_port, tmp_path, 
     assert run(["init", str(tmp_path / "ledger"), *founder, "8443"]) == 0
 
 
-def test_certificate_must_name_the_host(tmp_path, closed_port):
+def test_certificate_must_name_the_host(tmp_path, closed_port, monkeypatch):
+    monkeypatch.delattr("os.memfd_create", raising=False)  # as in conda-forge's Python
     certify(authority(tmp_path / "ca"), tmp_path, "own", address=None)
     spec = spec_with(port=closed_port, certificate=str(tmp_path / "own.pem"), key=str(tmp_path / "own.key"))
     with pytest.raises(UsageError, match="subject alternative name"):
@@ -49,7 +50,7 @@ def test_certificate_must_name_the_host(tmp_path, closed_port):
 
 
 def test_link_needs_linux(monkeypatch):
-    monkeypatch.setattr(link, "sys", Mock(platform="darwin"))
+    monkeypatch.setattr("quorumkit.util.systems.sys", Mock(platform="darwin"))
     with pytest.raises(UsageError, match="only on Linux"):
         newcomer_fields(Mock(link=True), spec_with(port=0))
 

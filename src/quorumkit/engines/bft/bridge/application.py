@@ -128,8 +128,8 @@ class _Decided:
 
 def instant() -> Instant:
     """Returns the current time."""
-    # CLOCK_MONOTONIC would stop while the machine is suspended.
-    return Instant(time.time(), time.clock_gettime(time.CLOCK_BOOTTIME))
+    # Linux stops CLOCK_MONOTONIC while the machine is suspended. macOS does not, and has no CLOCK_BOOTTIME.
+    return Instant(time.time(), time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)))
 
 
 class Application:
