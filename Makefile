@@ -1,8 +1,8 @@
 # Quorumkit. `make` lists the targets.
 
-# The first Python on PATH that is new enough.
-PYTHON ?= $(shell for p in python3 python3.13 python3.12 python3.11 python3.14; do \
-	$$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && { echo $$p; break; }; done)
+# The first Python on PATH for which all locked packages have wheels (scripts/setup.py), or else a newer one.
+PYTHON ?= $(shell for newest in 14 99; do for p in python3 python3.14 python3.13 python3.12 python3.11; do \
+	$$p -c "import sys; sys.exit(not 11 <= sys.version_info[1] <= $$newest)" 2>/dev/null && { echo $$p; exit; }; done; done)
 DIR ?= mynet
 N ?= 5
 PYTEST_ARGS ?=
@@ -20,7 +20,7 @@ compile := $(bin)/uv pip compile --quiet --universal --no-strip-extras --python-
 .PHONY: help up down test test-go test-python test-costly test-costly-go test-costly-python test-all bench lint format lock contracts protocol docs site clients outdated release setup setup-dev
 
 help: ## Show this list
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-12s %s\n", $$1, $$2 }'
+	@awk -F ':.*## ' '/^[a-z-]*:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 up: setup_options = --fetch-go-modules
 up: setup ## Start five nodes in ./mynet and verify them (N=5 DIR=mynet)
@@ -84,6 +84,7 @@ lock: setup-dev ## Regenerate the lock files (LOCK_ARGS=--upgrade for newer vers
 	@$(compile) $(LOCK_ARGS) pyproject.toml --group build --output-file requirements.lock
 	@$(compile) $(LOCK_ARGS) pyproject.toml --group build --group dev --constraint requirements.lock \
 		--output-file requirements-dev.lock
+	@$(bin)/python scripts/wheels.py
 
 protocol: setup-dev ## Regenerate the code for CometBFT's application interface
 	@$(bin)/python scripts/abci_protocol.py

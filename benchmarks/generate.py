@@ -19,11 +19,11 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-import coincurve
 from Crypto.Cipher import AES
 from Crypto.Hash import keccak
 
 from measuring import Table, options, ratios, rounds_of, spread
+from quorumkit.ethereum import secp256k1
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.lifecycle.create import generate
@@ -42,13 +42,13 @@ def bare(nodes: int) -> None:
 
 
 def _bare_node(_: int) -> None:
-    nodekey, account = coincurve.PrivateKey(), coincurve.PrivateKey()
-    nodekey.public_key.format(compressed=False)
-    keccak.new(digest_bits=256, data=account.public_key.format(compressed=False)[1:]).digest()
+    nodekey, account = secp256k1.new_private_key(), secp256k1.new_private_key()
+    secp256k1.public_key(nodekey)
+    keccak.new(digest_bits=256, data=secp256k1.public_key(account)).digest()
     password = secrets.token_urlsafe(32).encode()
     derived = hashlib.scrypt(password, salt=os.urandom(32), n=4096, r=8, p=1, maxmem=2**26, dklen=32)
     cipher = AES.new(derived[:16], AES.MODE_CTR, nonce=b"", initial_value=os.urandom(16))
-    keccak.new(digest_bits=256, data=derived[16:] + cipher.encrypt(account.secret)).digest()
+    keccak.new(digest_bits=256, data=derived[16:] + cipher.encrypt(account)).digest()
 
 
 def ours(nodes: int, directory: NetworkDirectory) -> None:

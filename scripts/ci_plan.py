@@ -16,6 +16,7 @@ from typing import Literal
 
 CORE = {
     "the README": ["network/test_readme.py", "compose/test_readme_compose.py", "kubernetes/test_readme_helm.py"],
+    "the newest Python": ["checkout/test_newest_python.py"],
     "a failed node": ["network/scenarios/test_default_consensus.py::test_network_survives_*"],
     "a backup": ["network/test_backup.py"],
     "private contracts": ["network/test_private_finality.py::test_restored_*", "network/test_private_rules.py"],
@@ -33,11 +34,12 @@ AREAS = {
     "charts/*": ["kubernetes/*"],
     "images/*": ["compose/test_image.py", "compose/test_new_image.py"],
     "examples/*": ["*/test_front_door.py", "*/test_settlement.py"],
-    "docs/tutorial.md": ["*/test_front_door.py", "*/test_tutorial_*"],
+    "docs/tutorial.md": ["*/test_front_door.py", "*/test_tutorial_*", "*/test_macos.py"],
     "docs/how-to/second-node.md": ["*/test_second_node.py"],
     "docs/how-to/sign-in-an-hsm.md": ["*/test_device_*"],
     "docs/how-to/*": ["*/test_organisations_guide.py", "*/test_application_tests.py"],
     "rpc/internal/auth/*": ["*/test_api_keys.py"],
+    "rpc/internal/geth/*": ["*/test_first_scripts.py"],
     "rpc/internal/history/*": ["*/test_migrate_history.py"],
     "rpc/internal/link/*": ["*/test_link.py"],
     "rpc/internal/outbox/*": ["*/test_sending*", "*/test_acknowledged_*", "*/test_waiting_transaction.py"],
@@ -50,6 +52,7 @@ AREAS = {
     "src/quorumkit/engines/bft/rejoining.py": ["*/test_second_node.py"],
     "src/quorumkit/engines/bft/*": ["*/test_bft_*", "*/test_default_network.py", "*/test_client_*"],
     "src/quorumkit/engines/clique/*": ["*/test_clique_*", "*/test_running_network.py"],
+    "src/quorumkit/ethereum/solidity/*": ["*/test_first_scripts.py"],
     "src/quorumkit/membership/*": ["network/test_exchange.py", "network/test_member*", "*/test_life.py"],
     "src/quorumkit/migration/*": ["*/test_migrate*"],
     "src/quorumkit/node/*": ["network/test_failures.py", "*/test_interrupted.py", "network/test_lifecycle.py"],
@@ -60,6 +63,7 @@ AREAS = {
     "src/quorumkit/platforms/compose/*": ["compose/*"],
     "src/quorumkit/platforms/kubernetes/*": ["kubernetes/*"],
     "src/quorumkit/tm/*": ["network/tm/*", "*/test_private_transactions.py"],
+    "src/quorumkit/util/*": ["*/test_macos.py"],
 }
 """The files in tests/ that a change concerns, by the pattern of the changed file."""
 

@@ -25,7 +25,7 @@ ROOT = Path(__file__).resolve().parent.parent
 _MAY_SKIP = re.compile(
     "GoQuorum|Tessera"  # they have no packages
     r"|(?<![/\w])root\b"  # some tests are for root, and some for other users
-    "|x86-64|IPv6|QUORUMKIT_TOOLS=all|a newer Python|make their files themselves"
+    "|x86-64|IPv6|QUORUMKIT_TOOLS=all|make their files themselves"
 )
 """Reasons for which a test may skip. Any other means that the machine lacks something which CI must install."""
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import argparse
 import hashlib
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -26,6 +27,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 LOCK = ROOT / "requirements.lock"
 DEV_LOCK = ROOT / "requirements-dev.lock"
+PYTHONS = range(11, 15)
+"""The minor versions of Python 3 for which all locked packages have wheels. scripts/wheels.py checks that."""
 
 
 def main() -> None:
@@ -161,8 +164,30 @@ def _run(command: list[str], show: _Line) -> None:
     if process.returncode != 0:
         show.end()
         sys.stderr.write("".join(output[-20:]))
-        hint = "install it with your system's packages (Debian: python3-venv)" if "ensurepip" in "".join(output) else ""
-        sys.exit(f"error: {' '.join(command[:4])} … failed\n" + (f"  try: {hint}\n" if hint else ""))
+        cause, way_out = _explain(command, "".join(output))
+        sys.exit(f"error: {cause}\n  try: {way_out}")
+
+
+def _explain(command: list[str], output: str) -> tuple[str, str]:
+    """Returns why venv or pip has failed, and the way out."""
+    oldest, *_, newest = PYTHONS
+    other_python = (
+        f"use Python 3.{oldest} to 3.{newest} on x86-64 or ARM64: "
+        f"run `rm -r .venv`, and then make again with PYTHON=python3.{newest}"
+    )
+    if "No space left on device" in output:
+        return "the disk is full", "free 1 GB, and run make again"
+    if "ensurepip" in output:
+        return "this Python cannot make a virtual environment", "on Debian and Ubuntu, install python3-venv"
+    if "Retry(total=0" in output:
+        return "the package index cannot be reached", "check the network, or set HTTPS_PROXY or PIP_INDEX_URL"
+    sources = re.findall(r"(?:Downloading|Using cached) \S*?([\w.-]+)-\d[\w.]*\.tar\.gz", output)
+    if sources and "subprocess-exited-with-error" in output:
+        names = ", ".join(dict.fromkeys(sources))
+        return f"there is no wheel of {names} for this Python and machine, and compiling failed", other_python
+    if missing := re.search(r"No matching distribution found for (\S+)", output):
+        return f"the package index offers no {missing[1]} for this Python and machine", other_python
+    return f"{' '.join(command[:4])} … failed", "correct the error above, run `rm -r .venv`, and then make again"
 
 
 if __name__ == "__main__":

@@ -12,14 +12,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from coincurve import PrivateKey
-from Crypto.Hash import keccak
-
 from quorumkit.engines.bft.paths import GETH_IPC
+from quorumkit.ethereum import secp256k1
+from quorumkit.ethereum.accounts import AccountKey
 from support.ports import free_ports
 
 CHAIN_ID = 1337
-FUNDED = PrivateKey(b"\x01" * 32)
+FUNDED = AccountKey(b"\x01" * 32)
 
 SYSTEM_CONTRACTS = {
     # EIP-4788, EIP-2935, EIP-7002, EIP-7251
@@ -58,10 +57,6 @@ SYSTEM_CONTRACTS = {
 }
 
 
-def address_of(key: PrivateKey) -> str:
-    return "0x" + keccak.new(digest_bits=256, data=key.public_key.format(compressed=False)[1:]).hexdigest()[-40:]
-
-
 def genesis(*, alloc: dict[str, Any] | None = None) -> dict[str, Any]:
     """Returns a genesis with free gas and all forks up to Osaka at block 0."""
     blobs = {"target": 3, "max": 6, "baseFeeUpdateFraction": 3338477}
@@ -90,7 +85,7 @@ def genesis(*, alloc: dict[str, Any] | None = None) -> dict[str, Any]:
             address: {"balance": "0x0", "nonce": "0x1", "code": "0x" + code}
             for address, code in SYSTEM_CONTRACTS.items()
         }
-        | {address_of(FUNDED): {"balance": hex(10**24)}}
+        | {FUNDED.account: {"balance": hex(10**24)}}
         | (alloc or {}),
         "difficulty": "0x0",
         "gasLimit": hex(10**9),
@@ -114,13 +109,13 @@ class RealGeth:
         self.ipc = directory / GETH_IPC.name
         self.log = directory / "geth.log"
         self.peers: list[RealGeth] = []
-        self._key = PrivateKey()
+        self._key = secp256k1.new_private_key()
         self._ports = free_ports(2)
         state = ["hash", "--gcmode", "archive"] if scheme == "hash" else ["path"]
         self._flags = ["--state.scheme", *state, *([] if scheme == "hash" else ["--cache.gc", "0"]), *flags]
         self._process: subprocess.Popen[bytes] | None = None
         (directory / "geth").mkdir(parents=True)
-        (directory / "geth" / "nodekey").write_text(self._key.to_hex())
+        (directory / "geth" / "nodekey").write_text(self._key.hex())
         (directory / "genesis.json").write_text(json.dumps(genesis(alloc=alloc)))
         scheme_flag = ["--state.scheme", state[0]]
         subprocess.run(
@@ -131,7 +126,7 @@ class RealGeth:
 
     @property
     def enode(self) -> str:
-        public = self._key.public_key.format(compressed=False)[1:].hex()
+        public = secp256k1.public_key(self._key).hex()
         return f"enode://{public}@127.0.0.1:{self._ports[0]}"
 
     def start(self, *flags: str) -> None:

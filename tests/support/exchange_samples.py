@@ -6,8 +6,7 @@ import functools
 import hashlib
 from collections.abc import Sequence
 
-import coincurve
-
+from quorumkit.ethereum import secp256k1
 from quorumkit.membership.agreement import Agreement, Genesis
 from quorumkit.membership.messages import Admission, Commitment, Document, Signed, VerifiedDocument, digest_of, sign
 from quorumkit.membership.shared_settings import shared_settings
@@ -29,7 +28,7 @@ def nodekey(name: object) -> bytes:
 
 @functools.cache
 def enode_key(name: object) -> str:
-    return coincurve.PrivateKey(nodekey(name)).public_key.format(compressed=False)[1:].hex()
+    return secp256k1.public_key(nodekey(name)).hex()
 
 
 def document_of(ordinal: int, name: object = None, *, spec: NetworkSpec | None = None, **more: object) -> Document:

@@ -10,10 +10,12 @@ To upgrade such a network: `down()`, set `release` to None, and `up()`.
 from __future__ import annotations
 
 import functools
+import importlib.util
 import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -47,8 +49,21 @@ def checkout(commit: str) -> Path:
     with FileLock(f"{folder}.lock"):
         if not folder.exists():
             _unpack(commit, folder)
+        _declare_dependencies(folder)
     subprocess.run([sys.executable, "-P", "-c", _BUILD], env=os.environ | {"PYTHONPATH": f"{folder}/src"}, check=True)
     return folder
+
+
+def _declare_dependencies(folder: Path) -> None:
+    """Writes the release's own metadata, from which it chooses the packages of its node image."""
+    needed = tomllib.loads((folder / "pyproject.toml").read_text())["project"]["dependencies"]
+    if any(each.startswith("coincurve") for each in needed) and not importlib.util.find_spec("coincurve"):
+        pytest.skip(f"the release {folder.name} needs Python 3.13 or older")
+    path = folder / "src/quorumkit-0.dist-info/METADATA"
+    if not path.exists():
+        path.parent.mkdir(exist_ok=True)
+        lines = ["Metadata-Version: 2.1", "Name: quorumkit", "Version: 0"]
+        path.write_text("\n".join([*lines, *(f"Requires-Dist: {each}" for each in needed), ""]))
 
 
 def _unpack(commit: str, folder: Path) -> None:

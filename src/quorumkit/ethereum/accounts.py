@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import secrets
 from dataclasses import dataclass
 
+from quorumkit.ethereum import secp256k1
 from quorumkit.ethereum.hashing import RlpItem, address_of, keccak256, keccak256_hex, rlp_encode
 
 TRANSFER_GAS = 21_000
@@ -23,18 +23,15 @@ class AccountKey:
         """Raises:
         ValueError: the bytes are not a private key.
         """
-        import coincurve  # imported here, as many commands never need a key
-
-        self._key = coincurve.PrivateKey(secret)
         self.secret = secret
         """32 bytes."""
-        self.address = address_of(self._key.public_key.format(compressed=False)[1:])
+        self.address = address_of(secp256k1.public_key(secret))
         """20 bytes."""
 
     @classmethod
     def fresh(cls) -> AccountKey:
         """Generates a new key from the operating system's randomness, without storing it."""
-        return cls(secrets.token_bytes(32))
+        return cls(secp256k1.new_private_key())
 
     @property
     def account(self) -> str:
@@ -44,7 +41,7 @@ class AccountKey:
     def sign(self, digest: bytes) -> tuple[int, int, int]:
         """Signs a digest of 32 bytes. Returns r, s (the lower of the two possible values, EIP-2) and the parity.
         Deterministic (RFC 6979)."""
-        signature = self._key.sign_recoverable(digest, hasher=None)
+        signature = secp256k1.sign_digest(self.secret, digest)
         return int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big"), signature[64]
 
     def __repr__(self) -> str:

@@ -8,6 +8,8 @@ import hashlib
 import hmac
 from typing import TYPE_CHECKING
 
+from quorumkit.ethereum import secp256k1
+
 if TYPE_CHECKING:
     from mnemonic import Mnemonic
 
@@ -58,12 +60,9 @@ def derived_keys(mnemonic: str, count: int) -> list[bytes]:
 
 def _child(key: bytes, chain_code: bytes, index: int) -> tuple[bytes, bytes]:
     """BIP-32's CKDpriv: derives a child's private key and chain code."""
-    import coincurve
-
-    parent = coincurve.PrivateKey(key)
-    public = b"\0" + key if index >= _HARDENED else parent.public_key.format()
+    public = b"\0" + key if index >= _HARDENED else secp256k1.compressed_public_key(key)
     tweak, chain_code = _halves(chain_code, public + index.to_bytes(4, "big"))
-    return parent.add(tweak).secret, chain_code
+    return secp256k1.add_to_private_key(key, tweak), chain_code
 
 
 def _halves(key: bytes, data: bytes) -> tuple[bytes, bytes]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from quorumkit.ethereum import secp256k1
 from quorumkit.ethereum.hashing import address_of, keccak256, rlp_encode
 
 _INDEX_OF_TO = {0: 3, 1: 4, 2: 5, 4: 5}
@@ -52,13 +53,10 @@ def recover(digest: bytes, parity: int, r: bytes, s: bytes) -> str:
     Raises:
         ValueError: the signature is invalid.
     """
-    import coincurve  # imported here, as many commands never need it
-
     if parity not in (0, 1):
         raise ValueError("the signature's parity is neither 0 nor 1")
     signature = r.rjust(32, b"\0") + s.rjust(32, b"\0") + bytes([parity])
-    key = coincurve.PublicKey.from_signature_and_message(signature, digest, hasher=None)
-    return f"0x{address_of(key.format(compressed=False)[1:]).hex()}"
+    return f"0x{address_of(secp256k1.recover_public_key(digest, signature)).hex()}"
 
 
 def _authority(authorization: list[bytes]) -> str | None:

@@ -16,6 +16,7 @@ from typing import Annotated, Any, ClassVar, Literal, TypeVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 
+from quorumkit.ethereum import secp256k1
 from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.model.membership_spec import Host, MemberName, checked_host
 from quorumkit.model.node_keys import PublicIdentity
@@ -498,18 +499,14 @@ def sign(part: SignedPart, nodekey: bytes) -> Signed:
 
 def signature_of(kind: type[_Part], text: str, nodekey: bytes) -> str:
     """Signs the text of a message of that kind."""
-    import coincurve
-
-    return coincurve.PrivateKey(nodekey).sign(_message(kind, text)).hex()
+    return secp256k1.sign_message(nodekey, _message(kind, text)).hex()
 
 
 def is_signed_by(enode_key: str, kind: type[_Part], signed: Signed | JoinAnswer) -> bool:
     """Whether the text has a valid signature of that key, as a message of that kind."""
-    import coincurve
-
     try:
-        key = coincurve.PublicKey(b"\x04" + bytes.fromhex(enode_key))
-        return key.verify(bytes.fromhex(signed.signature), _message(kind, signed.text))
+        key, signature = bytes.fromhex(enode_key), bytes.fromhex(signed.signature)
+        return secp256k1.verify_message(key, _message(kind, signed.text), signature)
     except ValueError:  # not a point on the curve, or not a signature
         return False
 

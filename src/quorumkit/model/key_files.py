@@ -40,9 +40,9 @@ _MAX_DEPTH = 3
 
 
 def _enode_key(content: bytes) -> str:
-    import coincurve
+    from quorumkit.ethereum import secp256k1
 
-    return coincurve.PrivateKey(bytes.fromhex(content.decode())).public_key.format(compressed=False)[1:].hex()
+    return secp256k1.public_key(bytes.fromhex(content.decode())).hex()
 
 
 def _account(content: bytes) -> str:

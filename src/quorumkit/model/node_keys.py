@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Protocol
 from pydantic import Field
 
 from quorumkit.errors import CorruptFileError, NodeError
+from quorumkit.ethereum import secp256k1
 from quorumkit.ethereum.hashing import address_of, checksum_address
 from quorumkit.ethereum.keystores import (
     account_in,
@@ -98,9 +99,7 @@ def write_own_keys(directory: Path, accounts: Sequence[bytes], tm_key: KeyPair |
 
 def account_of(key: bytes) -> str:
     """Returns the address of a private key, in lower case. Raises ValueError."""
-    import coincurve
-
-    return f"0x{address_of(coincurve.PrivateKey(key).public_key.format(compressed=False)[1:]).hex()}"
+    return f"0x{address_of(secp256k1.public_key(key)).hex()}"
 
 
 def load_account_keys(directory: Path) -> list[bytes]:
@@ -374,25 +373,23 @@ def generate_secrets(
     *, transaction_manager: bool = False, further: ExtraKeys | None = None, password: str | None = None
 ) -> NodeSecrets:
     """Generates new keys from the operating system's randomness, and a password unless one is given. Thread-safe."""
-    import coincurve
-
     tm_key = None
     if transaction_manager:
         from quorumkit.model.tm_keys import generate_key_pair
 
         tm_key = generate_key_pair()
 
-    nodekey = coincurve.PrivateKey()
-    account = coincurve.PrivateKey()
+    nodekey = secp256k1.new_private_key()
+    account = secp256k1.new_private_key()
     password = secrets.token_urlsafe(32) if password is None else password
     made = further.make() if further else None
-    address = address_of(account.public_key.format(compressed=False)[1:]).hex()
+    address = address_of(secp256k1.public_key(account)).hex()
     return NodeSecrets(
-        nodekey=nodekey.secret,
-        keystore=encrypt_key(account.secret, password, address=address),
+        nodekey=nodekey,
+        keystore=encrypt_key(account, password, address=address),
         password=password,
         identity=PublicIdentity(
-            enode_key=enode_key_of(nodekey.secret),
+            enode_key=enode_key_of(nodekey),
             account=checksum_address(address),
             tm_key=tm_key.public_base64 if tm_key else None,
             further_keys=made.public if made else {},
@@ -413,8 +410,6 @@ def enode_key_of(nodekey: bytes) -> str:
     Raises:
         ValueError: the nodekey is not a secp256k1 private key of 32 bytes.
     """
-    import coincurve
-
-    if len(nodekey) != 32:  # coincurve would pad a shorter key
+    if len(nodekey) != 32:  # geth refuses a shorter key, which `public_key` would pad
         raise ValueError(f"{len(nodekey)} bytes")
-    return coincurve.PrivateKey(nodekey).public_key.format(compressed=False)[1:].hex()
+    return secp256k1.public_key(nodekey).hex()

@@ -422,7 +422,7 @@ def test_commands_load_only_what_they_need() -> None:
 
     script = "import sys; from quorumkit.cli.main import run; run(['--version']); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
-    assert not {"aiohttp", "pydantic", "psutil", "coincurve", "rich"} & set(loaded)
+    assert not {"aiohttp", "pydantic", "psutil", "btclib_secp256k1", "rich"} & set(loaded)
 
 
 def test_slow_libraries_are_imported_on_first_use() -> None:

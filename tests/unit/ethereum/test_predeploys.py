@@ -5,12 +5,11 @@ from __future__ import annotations
 import json
 from typing import Any
 
-import coincurve
 import pytest
 
 from quorumkit.engines.node_files import render_genesis
 from quorumkit.errors import SpecError
-from quorumkit.ethereum import hashing
+from quorumkit.ethereum import hashing, secp256k1
 from quorumkit.ethereum.accounts import contract_address
 from quorumkit.ethereum.contracts import NAMES, predeploys
 from quorumkit.ethereum.hashing import checksum_address, keccak256
@@ -38,8 +37,8 @@ def created_by(creation: str, *, gas: int, signature: str) -> str:
     """The address at which such a transaction creates its contract."""
     digest = keccak256(hashing.rlp_encode([0, _GAS_PRICE, gas, b"", 0, bytes.fromhex(creation[2:])]))
     twice = bytes.fromhex(signature) * 2  # r and s
-    key = coincurve.PublicKey.from_signature_and_message(twice + b"\0", digest, hasher=None)
-    sender = "0x" + keccak256(key.format(compressed=False)[1:])[12:].hex()
+    key = secp256k1.recover_public_key(digest, twice + b"\0")
+    sender = "0x" + keccak256(key)[12:].hex()
     return checksum_address(contract_address(sender, 0)[2:])
 
 

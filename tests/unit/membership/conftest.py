@@ -9,25 +9,20 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
 
-import coincurve
 import pytest
 
+from quorumkit.ethereum import secp256k1
 from quorumkit.membership import collect, inviting, maintain, peer_files, timeouts
 from support import ports
 from support.exchange_nodes import TIMEOUT, ExchangeNodes
 
-_verify = coincurve.PublicKey.verify
-
-
-@functools.lru_cache(maxsize=4096)
-def _is_valid(key: bytes, signature: bytes, message: bytes) -> bool:
-    return _verify(coincurve.PublicKey(key), signature, message)
+_verify_once = functools.lru_cache(maxsize=4096)(secp256k1.verify_message)
 
 
 @pytest.fixture(autouse=True)
 def signatures_checked_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reuses the result for the same key, signature and message. All nodes of a test check the same documents."""
-    monkeypatch.setattr(coincurve.PublicKey, "verify", lambda key, *signed: _is_valid(key.format(False), *signed))
+    monkeypatch.setattr(secp256k1, "verify_message", _verify_once)
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorumkit.errors import NodeError
+from quorumkit.ethereum import secp256k1
 from quorumkit.membership import http_api
 from quorumkit.membership.http_api import ExchangeClient, RefusedError, UnreachableError
 from quorumkit.membership.messages import PullAnswer, PullRequest, Report, Signed, parse, sign, verify_document
@@ -212,11 +213,9 @@ FIELDS = st.sampled_from([*document_of(1).model_dump(exclude_none=True), "tm_url
 @settings(max_examples=60)
 @given(FIELDS, JSON)
 def test_signed_document_with_any_values_is_parsed_or_refused(field: str, value: Any) -> None:
-    import coincurve
-
     text = json.dumps({**document_of(1).model_dump(exclude_none=True), field: value})
     message = f"quorumkit document 1\n{text}".encode(errors="replace")
-    signature = coincurve.PrivateKey(nodekey(1)).sign(message).hex()
+    signature = secp256k1.sign_message(nodekey(1), message).hex()
     signed = Signed.model_construct(text=text, signature=signature)
     with contextlib.suppress(Refusal, UnicodeEncodeError):
         document = verify_document(signed, source="x").document

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 
-import coincurve
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorumkit.ethereum import secp256k1
 from quorumkit.membership.messages import (
     Admission,
     Commitment,
@@ -40,8 +40,8 @@ def test_documents_text_is_canonical_json() -> None:
 
 def test_signature_is_over_sha256_of_kind_and_text() -> None:
     signed = proven_of(1).signed
-    key = coincurve.PrivateKey(nodekey(1)).public_key
-    assert key.verify(bytes.fromhex(signed.signature), b"quorumkit document 1\n" + signed.text.encode())
+    message = b"quorumkit document 1\n" + signed.text.encode()
+    assert secp256k1.verify_message(secp256k1.public_key(nodekey(1)), message, bytes.fromhex(signed.signature))
 
 
 @given(
@@ -88,7 +88,7 @@ def test_signature_is_bound_to_the_message_kind() -> None:
     with pytest.raises(Refusal):
         check(Admission, signed, source="x")
     message = b"quorumkit document 1\n" + signed.text.encode()
-    forged = Signed(text=signed.text, signature=coincurve.PrivateKey(nodekey(1)).sign(message).hex())
+    forged = Signed(text=signed.text, signature=secp256k1.sign_message(nodekey(1), message).hex())
     with pytest.raises(Refusal) as refused:
         check(Commitment, forged, source="x")
     assert refused.value.code == "signature"
@@ -133,7 +133,7 @@ def test_key_off_the_curve_is_refused() -> None:
 def test_invalid_document_is_refused(field: dict[str, object]) -> None:
     text = canonical(document_of(1).model_dump() | field)
     message = b"quorumkit document 1\n" + text.encode()
-    signed = Signed(text=text, signature=coincurve.PrivateKey(nodekey(1)).sign(message).hex())
+    signed = Signed(text=text, signature=secp256k1.sign_message(nodekey(1), message).hex())
     with pytest.raises(Refusal) as refused:
         verify_document(signed, source="node1")
     assert refused.value.code == "format"

@@ -85,7 +85,15 @@ def test_lock_entries_keep_their_hashes(packages: dict[str, list[str]]) -> None:
 
 def test_real_lock_gives_every_dependency_and_no_tool() -> None:
     taken = set(names(needed_requirements(LOCK.read_text())))
-    assert {"aiohttp", "click", "coincurve", "cffi", "pydantic-core", "ruamel-yaml", "typing-extensions"} <= taken
+    assert {
+        "aiohttp",
+        "click",
+        "btclib-secp256k1",
+        "cffi",
+        "pydantic-core",
+        "ruamel-yaml",
+        "typing-extensions",
+    } <= taken
     assert not taken & {"pip", "hatchling", "editables", "pytest", "ruff", "pygments"}
 
 

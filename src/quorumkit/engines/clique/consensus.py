@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from quorumkit.ethereum import secp256k1
 from quorumkit.ethereum.hashing import RlpItem, address_of, keccak256, rlp_encode
 from quorumkit.model.consensus import Consensus, ConsensusSpec
 from quorumkit.model.node_keys import PublicIdentity
@@ -86,8 +87,6 @@ def sealer(header: Mapping[str, Any]) -> str | None:
     Raises:
         KeyError, ValueError: the mapping is not a block header.
     """
-    import coincurve
-
     extra = bytes.fromhex(header["extraData"][2:])
     seal = extra[-_SEAL:]
     if len(seal) < _SEAL or not any(seal):
@@ -101,10 +100,10 @@ def sealer(header: Mapping[str, Any]) -> str | None:
     if header.get("baseFeePerGas") is not None:
         fields.append(item("baseFeePerGas"))
     try:
-        key = coincurve.PublicKey.from_signature_and_message(seal, keccak256(rlp_encode(fields)), hasher=None)
-    except Exception:  # coincurve raises plain exceptions, and the chain's content is untrusted
+        key = secp256k1.recover_public_key(keccak256(rlp_encode(fields)), seal)
+    except ValueError:  # the chain's content is untrusted
         return None
-    return f"0x{address_of(key.format(compressed=False)[1:]).hex()}"
+    return f"0x{address_of(key).hex()}"
 
 
 KINDS: tuple[Consensus, ...] = (Clique(),)
