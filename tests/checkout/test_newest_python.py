@@ -11,9 +11,6 @@ from setup import PYTHONS
 from support.networks import destroy
 from support.paths import ROOT
 
-FOLDERS = [f"tests/unit/{name}" for name in ("backup", "node", "tm", "util")]
-"""They use the parts of Python that change most between versions: asyncio, ssl, subprocess and tarfile."""
-
 
 def install(venv, *options):
     name = f"python3.{PYTHONS[-1]}"
@@ -41,6 +38,19 @@ def test_private_network_is_verified_on_the_newest_python(tmp_path):
 
 
 @pytest.mark.release
+@pytest.mark.timeout(3600)
 def test_unit_tests_pass_on_the_newest_python(tmp_path):
-    command = [install(tmp_path, "--dev"), "-m", "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", *FOLDERS]
+    command = [
+        install(tmp_path, "--dev"),
+        "-m",
+        "pytest",
+        "-q",
+        "-n",
+        "2",
+        "-p",
+        "no:cacheprovider",
+        "-m",
+        "not slow",
+        "tests/unit",
+    ]
     assert subprocess.run(command, cwd=ROOT, check=False).returncode == 0

@@ -236,7 +236,8 @@ def _interrupt_again(ignored: sys.UnraisableHookArgs) -> None:
         again = threading.Timer(0.5, os.kill, (os.getpid(), signal.SIGINT))
         again.daemon = True
         again.start()
-    elif getattr(ignored.object, "__qualname__", None) != "BaseEventLoop.__del__":
+    # Python 3.14 names the function in the message, and no longer passes it.
+    elif "BaseEventLoop.__del__" not in f"{getattr(ignored.object, '__qualname__', '')} {ignored.err_msg}":
         sys.__unraisablehook__(ignored)
 
 

@@ -32,8 +32,9 @@ import psutil
 
 from quorumkit.errors import NodeError
 
-_PIDFD_GETFD = 438
-"""System call number of pidfd_getfd(2), since Linux 5.6; the same on nearly all architectures."""
+_PIDFD_OPEN, _PIDFD_GETFD = 434, 438
+"""System call numbers of pidfd_open(2) and pidfd_getfd(2), since Linux 5.6; the same on nearly all architectures.
+Pythons that were built for old systems, such as conda-forge's, lack `os.pidfd_open`."""
 
 _IP_MINTTL = 21
 _IPV6_MINHOPCOUNT = 73
@@ -139,15 +140,15 @@ class _Lent:
 
 def _connection(link: Link) -> _Copy | _Lent | None:
     """Returns the client's socket, or None if it is closed."""
-    with contextlib.suppress(ProcessLookupError):
-        process = os.pidfd_open(link.pid)
-        try:
-            return _copied(process, link.descriptor)
-        except PermissionError as error:
-            return _Lent(link, error)
-        finally:
-            os.close(process)
-    return None
+    if (process := _libc().syscall(_PIDFD_OPEN, link.pid, 0)) < 0:
+        number = ctypes.get_errno()
+        return None if number == errno.ESRCH else _Lent(link, PermissionError(number, os.strerror(number)))
+    try:
+        return _copied(process, link.descriptor)
+    except PermissionError as error:
+        return _Lent(link, error)
+    finally:
+        os.close(process)
 
 
 @functools.cache

@@ -25,7 +25,7 @@ from quorumkit.platforms.base import CONTROL_POLL, CONTROL_TIMEOUT, PROGRAMS_POL
 from quorumkit.util.commands import without_secrets
 from quorumkit.util.files import SECRET_MODE, private_directory, state_directory
 from quorumkit.util.reporting import Progress
-from quorumkit.util.tasks import retry
+from quorumkit.util.tasks import result_of, retry
 
 if TYPE_CHECKING:
     import psutil
@@ -380,10 +380,10 @@ async def spawn(program: NodeProgram, arguments: Sequence[str]) -> None:
     await program.end(lambda nodes: None)  # end leftovers, whose directory may have been deleted since
     spawning = asyncio.create_task(asyncio.to_thread(program.spawn, arguments))
     try:
-        await asyncio.shield(spawning)
+        await result_of(spawning)
     except asyncio.CancelledError:  # the thread continues
         with contextlib.suppress(NodeError):
-            await asyncio.shield(spawning)
+            await result_of(spawning)
         raise
 
 

@@ -39,7 +39,7 @@ from quorumkit.tm.wire import (
     encode_payloads,
 )
 from quorumkit.util.reporting import one_line
-from quorumkit.util.tasks import Backoff
+from quorumkit.util.tasks import Backoff, result_of
 
 PUSH_DEADLINE = 4.0
 """Seconds for all attempts together. GoQuorum's own timeout is 5 seconds, and it should get the error before that."""
@@ -160,7 +160,7 @@ class PeerClient:
             task.add_done_callback(lambda _: self._asking.pop(peer.url, None))
             # All callers may have given up, and asyncio would log an error that nobody has read.
             task.add_done_callback(lambda done: done.cancelled() or done.exception())
-        await asyncio.shield(task)
+        await result_of(task)
 
     async def ask_missing(self) -> None:
         """Asks all peers that have not answered yet, and ignores failures."""

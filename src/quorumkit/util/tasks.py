@@ -64,6 +64,13 @@ async def retry(
         await asyncio.sleep(every)
 
 
+async def result_of(task: asyncio.Future[T]) -> T:
+    """Waits for a task that goes on if the caller is cancelled. From Python 3.14 on, `asyncio.shield` would log the
+    task's later exception even if other code handles it."""
+    await asyncio.wait([task])
+    return task.result()
+
+
 async def run_in_thread(work: Callable[..., T], *arguments: Any) -> T:
     """Runs a function in a thread. Even if cancelled, returns only after the function has ended, as the next step may
     need the same files or undo the function's work."""
