@@ -114,7 +114,7 @@ func (o *Outbox) onPending(fields json.RawMessage) {
 		e = &entry{record: r, call: call, arrived: time.Now()}
 		o.put(e)
 	}
-	if o.setSender(e, r.From); o.entries[r.Hash] == e { // unless a later one has replaced it
+	if o.entries[r.Hash] == e { // unless a later one has replaced it
 		o.setPooled(e)
 	}
 }

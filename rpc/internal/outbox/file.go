@@ -19,6 +19,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/tidwall/gjson"
 
+	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/permissions"
 )
 
@@ -135,7 +136,9 @@ func (o *Outbox) load() error {
 			o.remove(known)
 		}
 		if tx, err := r.decode(); err == nil {
-			r.demand = demandOf(tx)
+			if r.demand = demandOf(tx); r.From == (common.Address{}) {
+				r.From, _ = geth.Sender(tx) // geth has accepted the signature
+			}
 			// The times keep the order of the lines, and make the transactions due for a review.
 			o.put(&entry{record: r, call: permissions.CallOf(tx), arrived: time.Now().Add(time.Duration(i-len(records)) - lateAfter)})
 		} else if r.Dropped != "" && r.Accepted != 0 {

@@ -62,9 +62,8 @@ type Alias struct {
 
 // A record is the stored part of an entry, or the reason why a transaction was dropped. Times are seconds since 1970.
 type record struct {
-	Hash common.Hash `json:"hash"`
-	// From is zero until geth reports the sender, which saves recovering it from the signature.
-	From  common.Address `json:"from,omitzero"`
+	Hash  common.Hash    `json:"hash"`
+	From  common.Address `json:"from,omitzero"` // earlier releases could leave it out
 	Nonce uint64         `json:"nonce"`
 	// A copy has Fields, as geth reported them, in place of Raw: most copies are never decoded.
 	Raw          hexutil.Bytes   `json:"raw,omitempty"`
@@ -79,8 +78,6 @@ type record struct {
 }
 
 func (r *record) size() int { return len(r.Raw) + len(r.Fields) }
-
-func (r *record) hasSender() bool { return r.From != common.Address{} }
 
 func (r *record) decode() (*types.Transaction, error) {
 	tx := new(types.Transaction)
@@ -138,7 +135,7 @@ type Outbox struct {
 	mu       sync.Mutex
 	file     file
 	entries  map[common.Hash]*entry
-	slots    map[slot]*entry                   // the entries with a known sender
+	slots    map[slot]*entry
 	dropped  lru.BasicLRU[common.Hash, record] // of the transactions that this node accepted
 	replaced lru.BasicLRU[common.Hash, slot]   // see isReplaced
 
@@ -250,7 +247,8 @@ func (o *Outbox) update(hash common.Hash, change func(*entry)) {
 
 // The caller of the following methods holds o.mu.
 
-// put adds an entry, in place of any with the same hash.
+// put adds an entry, in place of any with the same hash. Of two transactions with one nonce the later one stays, as geth accepted
+// it last.
 func (o *Outbox) put(e *entry) {
 	if known := o.entries[e.Hash]; known != nil {
 		if o.remove(known); known.Accepted == 0 { // geth can report a transaction before it answers the sender
@@ -264,16 +262,8 @@ func (o *Outbox) put(e *entry) {
 	o.entries[e.Hash] = e
 	o.tally(e, 1)
 	o.file.append(&e.record)
-	if e.hasSender() {
-		o.setSender(e, e.From)
-	}
-}
-
-// setSender notes an entry's sender. Of two transactions with one nonce the later one stays, as geth accepted it last.
-func (o *Outbox) setSender(e *entry, from common.Address) {
-	e.From = from
-	key := slot{from, e.Nonce}
-	if rival := o.slots[key]; rival != nil && rival != e {
+	key := slot{e.From, e.Nonce}
+	if rival := o.slots[key]; rival != nil {
 		if rival.arrived.After(e.arrived) {
 			e, rival = rival, e
 		}

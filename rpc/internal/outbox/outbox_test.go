@@ -220,7 +220,6 @@ func TestAccountIsNotStuckWhileItsQueueMoves(t *testing.T) {
 	n.send(first)
 	n.send(second)
 	n.want(first, "pending", "")
-	n.byAccount(0)
 	n.update(second.Hash(), func(e *entry) { e.Accepted -= 3600 })
 	n.mine(first)
 	n.until("the news of the block", func() bool { return n.count() == 1 })
@@ -257,17 +256,25 @@ func TestEachKindOfRecordIsReadAgain(t *testing.T) {
 	}
 }
 
+// geth reports nothing about the transaction here, as under load, or if the node stops at once.
 func TestLostTransactionKeepsItsNonce(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, Settings{})
+	n.stop()
 	tx := transfer(aliceKey, 0)
 	n.send(tx)
-	n.want(tx, "pending", strings.ToLower(alice.Hex()))
-	n.byAccount(0)
-	n.stop()
 	n.callGeth("debug_clearTxpool")
 	if count := n.call("eth_getTransactionCount", alice, "pending").Get("result").Str; count != "0x1" {
-		t.Error(count)
+		t.Error("before a restart:", count)
+	}
+	earlier := Settings{Directory: t.TempDir()}
+	withoutSender := fmt.Appendf(nil, `{"hash":"%v","nonce":0,"raw":"%v","accepted":1}`+"\n", tx.Hash(), rawOf(tx))
+	os.WriteFile(filepath.Join(earlier.Directory, fileName), withoutSender, 0o600)
+	for name, settings := range map[string]Settings{"a restart": n.settings, "an upgrade": earlier} {
+		box, _ := Open(n.client, settings)
+		if next, err := box.NextNonce(t.Context(), alice); next != 1 {
+			t.Errorf("after %s: %d, %v", name, next, err)
+		}
 	}
 }
 

@@ -97,16 +97,14 @@ func (o *Outbox) freeRival(p *parcel) *entry {
 		return nil
 	}
 	hash, sender := p.tx.Hash(), p.sender()
-	for _, e := range o.snapshot(func(e *entry) bool {
-		return e.Nonce == p.tx.Nonce() && e.Hash != hash && (!e.hasSender() || e.From == sender) && !o.isReplaced(hash)
-	}) {
-		if tx, err := e.decode(); err == nil && tx.GasFeeCap().Sign() == 0 {
-			if from, _ := geth.Sender(tx); from == sender {
-				return e
-			}
-		}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	e := o.slots[slot{sender, p.tx.Nonce()}]
+	if e == nil || e.Hash == hash || e.demand.feeCap > 0 || o.isReplaced(hash) {
+		return nil
 	}
-	return nil
+	rival := *e
+	return &rival
 }
 
 // swap keeps a parcel in the place of its rival. accepted is 0 for a peer's transaction.
@@ -116,7 +114,6 @@ func (o *Outbox) swap(rival *entry, p *parcel, accepted int64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if e := o.entries[rival.Hash]; e != nil {
-		e.From = p.from
 		o.dropFor(e, r.Hash)
 	}
 	o.replaced.Add(rival.Hash, slot{r.From, r.Nonce})

@@ -95,18 +95,11 @@ func (o *Outbox) review(ctx context.Context, mustClear bool) bool {
 	return false
 }
 
-// byAccount returns copies of the entries that have reached an age, in the order of their nonces. It recovers the senders that geth
-// has not reported, as of transactions that wait for an earlier nonce.
+// byAccount returns copies of the entries that have reached an age, in the order of their nonces.
 func (o *Outbox) byAccount(age time.Duration) map[common.Address][]*entry {
 	before := time.Now().Add(-age)
-	for _, e := range o.snapshot(func(e *entry) bool { return !e.hasSender() && e.arrived.Before(before) }) {
-		if tx, err := e.decode(); err == nil {
-			from, _ := geth.Sender(tx) // geth has accepted the signature
-			o.update(e.Hash, func(e *entry) { o.setSender(e, from) })
-		}
-	}
 	found := map[common.Address][]*entry{}
-	for _, e := range o.snapshot(func(e *entry) bool { return e.hasSender() && e.arrived.Before(before) }) {
+	for _, e := range o.snapshot(func(e *entry) bool { return e.arrived.Before(before) }) {
 		found[e.From] = append(found[e.From], e)
 	}
 	for _, entries := range found {

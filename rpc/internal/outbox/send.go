@@ -45,7 +45,7 @@ func (d *Draft) hasNonce() bool {
 type parcel struct {
 	*Draft
 	tx   *types.Transaction
-	from common.Address // zero until a check needs it
+	from common.Address // zero until it is needed
 	hash common.Hash
 	err  error
 
@@ -123,6 +123,7 @@ func (o *Outbox) submit(ctx context.Context, parcels []*parcel) {
 	raws := make([]hexutil.Bytes, len(parcels))
 	for i, p := range parcels {
 		raws[i], _ = p.tx.MarshalBinary()
+		p.sender() // the pending nonce must count the transaction as soon as its sender has the hash
 	}
 	arrived := time.Now()
 	hashes, errs := geth.CallEach[common.Hash](ctx, o.geth, "eth_sendRawTransaction", raws)
@@ -134,11 +135,10 @@ func (o *Outbox) submit(ctx context.Context, parcels []*parcel) {
 			continue
 		}
 		e := &entry{call: permissions.CallOf(p.tx), arrived: arrived.Add(time.Duration(i))}
-		from := p.from
-		if known := o.entries[p.hash]; known != nil && known.hasSender() { // geth's notification came first
-			from, e.arrived, e.isPooled, e.relayAt = known.From, known.arrived, known.isPooled, known.relayAt
+		if known := o.entries[p.hash]; known != nil { // geth's notification came first
+			e.arrived, e.isPooled, e.relayAt = known.arrived, known.isPooled, known.relayAt
 		}
-		e.record = record{Hash: p.hash, From: from, Nonce: p.tx.Nonce(), Raw: raws[i], Accepted: arrived.Unix(), Alias: p.Alias}
+		e.record = record{Hash: p.hash, From: p.from, Nonce: p.tx.Nonce(), Raw: raws[i], Accepted: arrived.Unix(), Alias: p.Alias}
 		e.demand = demandOf(p.tx)
 		o.put(e)
 	}

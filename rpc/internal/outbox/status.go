@@ -61,9 +61,6 @@ func (o *Outbox) Status(ctx context.Context, hash common.Hash) (*Status, error) 
 		e.From, e.Nonce = inGeth.From, uint64(inGeth.Nonce)
 	} else if !isKnown {
 		return &Status{Hash: hash, State: "unknown"}, nil
-	} else if !e.hasSender() {
-		o.byAccount(0)
-		o.update(hash, func(kept *entry) { e.From = kept.From })
 	}
 	s := &Status{Hash: hash, State: "pending", From: e.From, Nonce: (*hexutil.Uint64)(&e.Nonce), Since: e.Accepted}
 	if inGeth != nil && inGeth.BlockNumber != nil {
@@ -100,7 +97,7 @@ func (o *Outbox) summary(req *jsonrpc.Request) (methods.Handler, error) {
 			if e.Accepted == 0 {
 				continue
 			}
-			if own++; e.hasSender() && now-float64(e.Accepted) >= stuckAfter {
+			if own++; now-float64(e.Accepted) >= stuckAfter {
 				if known, isKnown := first[e.From]; !isKnown || e.Nonce < known.Nonce {
 					first[e.From] = e.record
 				}
