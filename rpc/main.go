@@ -210,6 +210,7 @@ func run(ctx context.Context, o options) error {
 			table.Add("eth_sendRawTransaction", methods.Method{Route: methods.RefuseUnprotected})
 			table.Add("eth_sendRawTransactionSync", methods.Method{Route: methods.RefuseUnprotected})
 		}
+		defer api.StartQueue(isCaughtUp)()
 		api.Register(table)
 		box.RegisterMarkerAccount(table)
 		if o.autoApprove {

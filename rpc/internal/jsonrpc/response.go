@@ -20,6 +20,7 @@ const (
 	CodeServer           = -32000
 	CodeTimeout          = -32002
 	CodeResponseTooLarge = -32003
+	CodeLimitExceeded    = -32005 // EIP-1474
 )
 
 // ErrTimeout is the error of a request that passed its deadline.

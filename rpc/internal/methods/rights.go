@@ -13,11 +13,8 @@ import (
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
-// Error codes of EIP-1193 and EIP-1474.
-const (
-	CodeUnauthorized  = 4100
-	codeLimitExceeded = -32005
-)
+// CodeUnauthorized is an error code of EIP-1193.
+const CodeUnauthorized = 4100
 
 // gethRights has the rights for the methods that geth answers, or that a node answers whether or not it is a party. Every other
 // method names its right in its own [Method].
@@ -58,7 +55,7 @@ func (t *Table) addGethRights() {
 // Authorize counts a request against a key's rate limit, and returns an error if the key lacks the right.
 func Authorize(key *auth.Key, right auth.Right) error {
 	if !key.Allow() {
-		return jsonrpc.Errorf(codeLimitExceeded, "the key %s is limited to %d requests a second: try again later", key.Name, key.Rate())
+		return jsonrpc.Errorf(jsonrpc.CodeLimitExceeded, "the key %s is limited to %d requests a second: try again later", key.Name, key.Rate())
 	}
 	if !key.Has(right) {
 		return lacksRight(key, right)

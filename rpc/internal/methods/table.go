@@ -140,6 +140,12 @@ func (t *Table) Add(name string, m Method) {
 	t.methods[name] = e
 }
 
+// Replace is like Add, but the earlier methods of that name leave only their right.
+func (t *Table) Replace(name string, m Method) {
+	t.methods[name] = entry{Method: Method{Right: t.methods[name].Right}}
+	t.Add(name, m)
+}
+
 // Answer returns the response to a request from a client that may use these API modules. It returns nil for a notification.
 func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []string) []byte {
 	ctx, start := t.context(ctx), time.Now()

@@ -74,6 +74,9 @@ func (o *Outbox) CheckRole(ctx context.Context, from common.Address, call permis
 	return nil
 }
 
+// GasLimit returns the gas limit of the newest block, or 0 if that is not known.
+func (o *Outbox) GasLimit() uint64 { return uint64(o.head.Load().GasLimit) }
+
 // maxGasOfBlock returns the gas that proposers fill a block with, if that is less than its limit. Gas stays free only as long as
 // no block is more than half full (EIP-1559).
 func (o *Outbox) maxGasOfBlock() uint64 {

@@ -32,7 +32,7 @@ func (o *Outbox) Register(table *methods.Table) {
 		"eth_getTransactionCount":    {Amend: o.countKept},
 
 		"quorumkit_transactionStatus": {Route: o.transactionStatus, Right: auth.Read, Module: "eth"},
-		"quorumkit_outbox":            {Route: o.summary, Right: auth.Read, Module: "eth"},
+		"quorumkit_outbox":            {Route: SummaryRoute(o.Summarize), Right: auth.Read, Module: "eth"},
 
 		// These are for the node program, on the owner's socket.
 		"quorumkit_transactionsToRelay": {Route: o.transactionsToRelay},
@@ -160,8 +160,13 @@ func (o *Outbox) receipt(ctx context.Context, hash common.Hash) (any, error) {
 	return receipt, nil
 }
 
-// Sync returns a handler for eth_sendRawTransactionSync (EIP-7966), whose second parameter is a timeout in milliseconds. hash is
-// the one that the client knows, and send returns the one in the chain. receipt returns nil until there is one.
+// Dropped is the reason why a transaction will never run.
+type Dropped string
+
+func (reason Dropped) Error() string { return "the transaction was dropped: " + string(reason) }
+
+// Sync returns a handler for eth_sendRawTransactionSync (EIP-7966), whose second parameter is a timeout in milliseconds. receipt
+// returns nil until there is one, and a [Dropped] if there will be none.
 func (o *Outbox) Sync(
 	req *jsonrpc.Request, hash common.Hash, receipt func(context.Context, common.Hash) (any, error),
 	send func(context.Context) (common.Hash, error),
@@ -176,24 +181,27 @@ func (o *Outbox) Sync(
 		timeout = min(o.MaxSyncTimeout, time.Duration(milliseconds)*time.Millisecond)
 	}
 	return func(ctx context.Context) (any, error) {
-		inChain, err := send(ctx)
-		if err != nil {
+		if _, err := send(ctx); err != nil {
 			return nil, err
 		}
 		for expired := time.After(timeout); ; {
 			o.mu.Lock()
 			nextBlock := o.nextBlock
-			dropped, _ := o.dropped.Peek(inChain)
+			dropped, _ := o.dropped.Peek(hash)
 			o.mu.Unlock()
-			if found, err := receipt(ctx, hash); found != nil && err == nil { // geth may still be indexing
+			found, err := receipt(ctx, hash)
+			if found != nil && err == nil { // geth may still be indexing
 				return found, nil
-			} else if dropped.Dropped != "" && (err == nil || hash == inChain) { // an alias may have run with another marker
-				return nil, &jsonrpc.Error{Code: jsonrpc.CodeServer, Message: "the transaction was dropped: " + dropped.Dropped, Data: hash}
+			} else if reason := Dropped(dropped.Dropped); errors.As(err, &reason) || reason != "" {
+				return nil, &jsonrpc.Error{Code: jsonrpc.CodeServer, Message: reason.Error(), Data: hash}
 			}
 			select {
 			case <-nextBlock:
 			case <-time.After(reviewInterval):
 			case <-ctx.Done():
+				if ctx.Err() == context.Canceled {
+					return nil, &jsonrpc.Error{Code: codeNoReceipt, Message: "the node is stopping, and has stored the transaction", Data: hash}
+				}
 				return nil, ctx.Err()
 			case <-expired:
 				message := fmt.Sprintf("The transaction was added to the transaction pool but wasn't processed in %v", timeout) // geth's text

@@ -15,20 +15,21 @@ type nonceQueues struct {
 // A nonceQueue holds the turns of an account that have not ended.
 type nonceQueue struct {
 	last       *turn
-	length     uint64
+	length     uint64 // in transactions
 	firstNonce uint64
 }
 
-// A turn is the place of a transaction in its account's queue.
+// A turn is the place of one or more transactions in their account's queue.
 type turn struct {
 	previous *turn
-	// nonce is the expected nonce at first, the transaction's nonce after wait, and the account's next nonce at the end.
+	count    uint64
+	// nonce is the expected nonce at first, the first transaction's nonce after wait, and the account's next nonce at the end.
 	nonce uint64
 	done  chan struct{}
 }
 
 // begin takes the account's next turn. It calls pendingNonce if the queue is empty.
-func (q *nonceQueues) begin(account common.Address, pendingNonce func() (uint64, error)) (*turn, error) {
+func (q *nonceQueues) begin(account common.Address, count uint64, pendingNonce func() (uint64, error)) (*turn, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	queue := q.queues[account]
@@ -43,8 +44,8 @@ func (q *nonceQueues) begin(account common.Address, pendingNonce func() (uint64,
 		queue = &nonceQueue{firstNonce: nonce}
 		q.queues[account] = queue
 	}
-	queue.last = &turn{previous: queue.last, nonce: queue.firstNonce + queue.length, done: make(chan struct{})}
-	queue.length++
+	queue.last = &turn{previous: queue.last, count: count, nonce: queue.firstNonce + queue.length, done: make(chan struct{})}
+	queue.length += count
 	return queue.last, nil
 }
 
@@ -65,7 +66,7 @@ func (q *nonceQueues) end(account common.Address, t *turn) {
 	close(t.done)
 	queue := q.queues[account]
 	queue.firstNonce = t.nonce
-	if queue.length--; queue.length == 0 {
+	if queue.length -= t.count; queue.length == 0 {
 		delete(q.queues, account)
 	}
 }

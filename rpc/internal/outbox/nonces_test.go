@@ -9,7 +9,7 @@ func TestNoncesRecoverAfterMismatch(t *testing.T) {
 	for name, used := range map[string]uint64{"a transaction failed": 0, "a public transaction took a nonce": 2} {
 		var all nonceQueues
 		begin := func() *turn {
-			taken, _ := all.begin(alice, func() (uint64, error) { return 5, nil })
+			taken, _ := all.begin(alice, 1, func() (uint64, error) { return 5, nil })
 			return taken
 		}
 		first, second := begin(), begin()

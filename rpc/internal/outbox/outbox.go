@@ -10,6 +10,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +22,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/linefile"
 	"quorumkit.invalid/rpc/internal/permissions"
 )
 
@@ -54,8 +57,11 @@ type Settings struct {
 
 // An Alias is the transaction that a user has signed, if the chain has it under another hash.
 type Alias struct {
-	Hash    common.Hash    `json:"hash"`
-	ChainID uint64         `json:"chainId,omitempty"` // of a private URL, whose nonces are counted separately
+	Hash     common.Hash `json:"hash"`
+	IsQueued bool        `json:"queued,omitempty"` // the package queue keeps it
+
+	// Earlier releases had no queue for the groups' transactions, and stored their chain id, sender and nonce here.
+	ChainID uint64         `json:"chainId,omitempty"`
 	From    common.Address `json:"from,omitzero"`
 	Nonce   uint64         `json:"nonce,omitempty"`
 }
@@ -128,12 +134,13 @@ type Outbox struct {
 	accounts sync.Map // the accounts that geth signs for
 	head     atomic.Pointer[header]
 
-	retrying  atomic.Int32 // requests in retryRefused
-	mustClear atomic.Bool  // geth's pool may have transactions that must not run
-	notices   chan hexutil.Bytes
+	retrying   atomic.Int32 // requests in retryRefused
+	mustClear  atomic.Bool  // geth's pool may have transactions that must not run
+	isStopping atomic.Bool  // requests must get their answers now
+	notices    chan hexutil.Bytes
 
 	mu       sync.Mutex
-	file     file
+	file     linefile.File
 	entries  map[common.Hash]*entry
 	slots    map[slot]*entry
 	dropped  lru.BasicLRU[common.Hash, record] // of the transactions that this node accepted
@@ -179,21 +186,23 @@ func (o *Outbox) Has(hash common.Hash) bool {
 	return o.entries[hash] != nil
 }
 
-// Aliases yields the aliases of the dropped and then of the kept transactions, with their hashes in the chain.
-func (o *Outbox) Aliases(yield func(common.Hash, Alias) bool) {
+// An Aliased is a transaction that has an alias.
+type Aliased struct {
+	Alias
+	InChain common.Hash
+	Dropped string
+}
+
+// Aliases returns the dropped and then the kept transactions that have an alias.
+func (o *Outbox) Aliases() (all []Aliased) {
 	o.mu.Lock()
-	var all []record
+	defer o.mu.Unlock()
 	for r := range o.records {
 		if r.Alias != nil {
-			all = append(all, *r)
+			all = append(all, Aliased{*r.Alias, r.Hash, r.Dropped})
 		}
 	}
-	o.mu.Unlock() // the caller may use the outbox
-	for _, r := range all {
-		if !yield(r.Hash, *r.Alias) {
-			return
-		}
-	}
+	return all
 }
 
 // NextNonce returns the nonce of an account's next transaction. Unlike geth's pending nonce, it counts the transactions that
@@ -261,7 +270,7 @@ func (o *Outbox) put(e *entry) {
 	o.dropped.Remove(e.Hash)
 	o.entries[e.Hash] = e
 	o.tally(e, 1)
-	o.file.append(&e.record)
+	writeLine(&o.file, &e.record)
 	key := slot{e.From, e.Nonce}
 	if rival := o.slots[key]; rival != nil {
 		if rival.arrived.After(e.arrived) {
@@ -320,7 +329,7 @@ func (o *Outbox) setState(e *entry, isPooled bool, waitingSince int64) {
 	o.tally(e, -1)
 	if e.isPooled = isPooled; e.WaitingSince != waitingSince {
 		e.WaitingSince = waitingSince
-		o.file.append(&e.record)
+		writeLine(&o.file, &e.record)
 	}
 	o.tally(e, 1)
 }
@@ -330,7 +339,7 @@ func (o *Outbox) drop(e *entry, reason string) {
 	o.remove(e)
 	r := e.record
 	r.Raw, r.Fields, r.WaitingSince, r.Dropped = nil, nil, 0, reason
-	o.file.append(&r)
+	writeLine(&o.file, &r)
 	if r.Accepted != 0 {
 		o.dropped.Add(r.Hash, r)
 		if r.ReplacedBy == nil {
@@ -339,14 +348,14 @@ func (o *Outbox) drop(e *entry, reason string) {
 	}
 }
 
-// records yields all that is worth storing.
+// records yields all that is worth storing, the oldest first.
 func (o *Outbox) records(yield func(*record) bool) {
 	for _, hash := range o.dropped.Keys() {
 		if r, _ := o.dropped.Peek(hash); !yield(&r) {
 			return
 		}
 	}
-	for _, e := range o.entries {
+	for _, e := range slices.SortedFunc(maps.Values(o.entries), func(a, b *entry) int { return a.arrived.Compare(b.arrived) }) {
 		if !yield(&e.record) {
 			return
 		}

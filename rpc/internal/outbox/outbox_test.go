@@ -191,7 +191,7 @@ func TestAcceptedTransactionsAndCopiesSurviveACrash(t *testing.T) {
 	own, waiting, peers := transfer(aliceKey, 0), transfer(aliceKey, 2), transfer(bobKey, 0)
 	n.send(own)
 	n.send(waiting)
-	if text, _ := os.ReadFile(n.file.path); !strings.Contains(string(text), rawOf(waiting).String()) {
+	if text, _ := os.ReadFile(n.file.Path); !strings.Contains(string(text), rawOf(waiting).String()) {
 		t.Error("the answer came before the file had the transaction")
 	}
 	n.until("the copy", func() bool { // the subscription may not have begun
@@ -379,7 +379,7 @@ func TestNoHashWithoutStorage(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, Settings{})
 	n.stop()
-	n.file.out.Close()
+	n.file.Close()
 	for nonce, expected := range []string{"a crash would lose it", "cannot store transactions"} {
 		if response := n.call("eth_sendRawTransaction", rawOf(transfer(aliceKey, uint64(nonce)))); !strings.Contains(response.Raw, expected) {
 			t.Error(response)

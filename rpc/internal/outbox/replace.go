@@ -36,15 +36,10 @@ const (
 // CanReplace reports whether transactions without a price can be replaced. The geth of Clique cannot clear its pool.
 func (o *Outbox) CanReplace() bool { return o.FreeGas && o.head.Load().BaseFeePerGas != nil }
 
-// MarkerOf returns the sender and the nonce of the kept marker for an account's nonce in a group.
-func (o *Outbox) MarkerOf(chainID uint64, account common.Address, nonce uint64) (_ common.Address, _ uint64, isKept bool) {
-	found := o.snapshot(func(e *entry) bool {
-		return e.Alias != nil && *e.Alias == Alias{e.Alias.Hash, chainID, account, nonce}
-	})
-	if len(found) == 0 {
-		return common.Address{}, 0, false
-	}
-	return found[0].From, found[0].Nonce, true
+// PlaceOf returns the sender and the nonce of a kept transaction.
+func (o *Outbox) PlaceOf(hash common.Hash) (from common.Address, nonce uint64, isKept bool) {
+	o.update(hash, func(e *entry) { from, nonce, isKept = e.From, e.Nonce, true })
+	return from, nonce, isKept
 }
 
 // replaceForFree lets a client's transaction replace another one, if geth has refused it only for its price of 0.
@@ -59,7 +54,7 @@ func (o *Outbox) replaceForFree(ctx context.Context, p *parcel) {
 	// geth tells its peers only of transactions that can run.
 	next, err := o.NextNonce(ctx, p.sender())
 	hasSpread := err != nil || p.tx.Nonce() < next || !rival.relayAt.IsZero()
-	if isUsersMarker := p.Alias != nil && p.Alias.ChainID != 0; hasSpread && !isUsersMarker && o.mustPayToReplace(ctx, p) {
+	if hasSpread && p.User == nil && o.mustPayToReplace(ctx, p) {
 		p.err = fmt.Errorf("%v: the account has a pending transaction with this nonce; nothing was sent: to replace it, offer "+
 			"at least 1 wei for gas", p.err)
 		return
@@ -75,7 +70,8 @@ func (o *Outbox) replaceForFree(ctx context.Context, p *parcel) {
 		}
 	}
 	// The client expects to find its transaction at once.
-	for deadline := time.Now().Add(2 * maxReviewPause); o.Has(p.hash) && time.Now().Before(deadline) && sleep(ctx, roomInterval); {
+	deadline := time.Now().Add(2 * maxReviewPause)
+	for o.Has(p.hash) && time.Now().Before(deadline) && !o.isStopping.Load() && sleep(ctx, roomInterval) {
 		if found, _ := o.lookUp(ctx, []common.Hash{p.hash}); found[0] != nil {
 			return
 		}
@@ -119,7 +115,7 @@ func (o *Outbox) swap(rival *entry, p *parcel, accepted int64) error {
 	o.replaced.Add(rival.Hash, slot{r.From, r.Nonce})
 	o.put(&entry{record: r, call: permissions.CallOf(p.tx), arrived: time.Now()})
 	o.mustClear.Store(true)
-	return o.file.flush()
+	return o.file.Flush()
 }
 
 // nextNotice answers quorumkit_replacementToRelay with a notice, or with null after a while.

@@ -41,6 +41,7 @@ const (
 // Start keeps the transactions moving until stop is called. It judges them only once isCaughtUp returns true, because a geth that
 // is executing old blocks again has old nonces, balances and roles.
 func (o *Outbox) Start(ctx context.Context, isCaughtUp func() bool) (stop func()) {
+	context.AfterFunc(ctx, func() { o.isStopping.Store(true) })
 	ctx, cancel := context.WithCancel(ctx)
 	o.geth.Call(ctx, o.head.Load(), "eth_getHeaderByNumber", "latest")
 	var wg sync.WaitGroup

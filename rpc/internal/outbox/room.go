@@ -14,8 +14,7 @@ import (
 // none comes. The outbox has the peers' transactions too, so it counts its own entries.
 
 const (
-	codeLimitExceeded = -32005 // EIP-1474
-	roomInterval      = 50 * time.Millisecond
+	roomInterval = 50 * time.Millisecond
 	// maxGapWait is how long a transaction waits for the account's previous transaction to pass through geth's queue.
 	maxGapWait = 300 * time.Millisecond
 )
@@ -24,8 +23,8 @@ const (
 var maxFullWait = 8 * time.Second
 
 var (
-	errFull = jsonrpc.Errorf(codeLimitExceeded, "txpool is full: the node is overloaded; nothing was sent, retry later")
-	errGap  = jsonrpc.Errorf(codeLimitExceeded, "txpool is full of transactions that wait for an earlier nonce; nothing was "+
+	errFull = jsonrpc.Errorf(jsonrpc.CodeLimitExceeded, "txpool is full: the node is overloaded; nothing was sent, retry later")
+	errGap  = jsonrpc.Errorf(jsonrpc.CodeLimitExceeded, "txpool is full of transactions that wait for an earlier nonce; nothing was "+
 		"sent, retry after the account's earlier transactions")
 	errNoRoomYet = errors.New("no room yet")
 )
@@ -67,8 +66,8 @@ func (o *Outbox) tryReserve(p *parcel, mayHaveGap bool) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch o.noteFullness(); {
-	case o.file.err != nil:
-		return fmt.Errorf("the node cannot store transactions: %w; nothing was sent", o.file.err)
+	case o.file.Err() != nil:
+		return fmt.Errorf("the node cannot store transactions: %w; nothing was sent", o.file.Err())
 	case len(o.entries) >= maxEntries || p.tx.Size() > largeSize && o.bytes > maxBytes:
 		return errFull
 	case !o.fullSince.IsZero() && time.Since(o.fullSince) < maxFullWait:

@@ -35,6 +35,8 @@ type Draft struct {
 	Data  func(ctx context.Context, nonce uint64) ([]byte, error)
 	IsOwn bool // the node sends it for itself
 	Alias *Alias
+	// User is the account that has signed the payload of a marker, if that has a nonce of its group. It is secret, and so not stored.
+	User *common.Address
 }
 
 func (d *Draft) hasNonce() bool {
@@ -49,6 +51,7 @@ type parcel struct {
 	hash common.Hash
 	err  error
 
+	isSigned      bool      // by the node, with the nonce of tx
 	claim         *claim    // nil until it asks for its share of a block
 	isBulk        bool      // its message has many transactions
 	shareDeadline time.Time // when it stops waiting for its share of a block
@@ -88,7 +91,7 @@ func (o *Outbox) sendAll(ctx context.Context, parcels []*parcel) {
 			submit()
 		}
 		if p.tx = p.Signed; p.tx == nil {
-			p.err = o.signAndSend(ctx, p)
+			o.signAndSend(ctx, p)
 		} else if p.err = o.admit(ctx, p, submit); p.err == nil {
 			if p.Deliver != nil {
 				p.err = p.Deliver(ctx)
@@ -101,11 +104,16 @@ func (o *Outbox) sendAll(ctx context.Context, parcels []*parcel) {
 		}
 	}
 	submit()
-	for _, p := range sent {
+	o.settleRefused(ctx, sent)
+	o.returnShares(parcels)
+}
+
+// settleRefused gives the parcels that geth has refused a second chance, if they deserve one.
+func (o *Outbox) settleRefused(ctx context.Context, parcels []*parcel) {
+	for _, p := range parcels {
 		o.replaceForFree(ctx, p)
 	}
-	o.retryRefused(ctx, sent)
-	o.returnShares(parcels)
+	o.retryRefused(ctx, slices.Clone(parcels))
 }
 
 // detach returns a context that does not end when the client leaves.
@@ -142,7 +150,7 @@ func (o *Outbox) submit(ctx context.Context, parcels []*parcel) {
 		e.demand = demandOf(p.tx)
 		o.put(e)
 	}
-	if err := o.file.flush(); err != nil {
+	if err := o.file.Flush(); err != nil {
 		for _, p := range parcels {
 			if p.err == nil {
 				p.err = jsonrpc.Errorf(jsonrpc.CodeInternal, "the transaction %v was sent, but a crash would lose it: %v", p.hash, err)
@@ -168,7 +176,7 @@ func (o *Outbox) retryRefused(ctx context.Context, parcels []*parcel) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, newAccountTimeout)
 	defer cancel()
-	for len(parcels) > 0 && sleep(ctx, retryInterval) {
+	for len(parcels) > 0 && !o.isStopping.Load() && sleep(ctx, retryInterval) {
 		o.submit(ctx, parcels)
 		parcels = slices.DeleteFunc(parcels, isDone)
 	}

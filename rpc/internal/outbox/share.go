@@ -268,8 +268,8 @@ func (o *Outbox) claimShare(p *parcel) *claim {
 	if p.hasNonce() && o.slots[slot{c.account, c.nonce}] != nil { // a replacement or a repetition needs no further room
 		return c
 	}
-	if p.Alias != nil && p.Alias.ChainID != 0 { // the users of private URLs share the account that sends their markers
-		c.account, c.nonce = p.Alias.From, p.Alias.Nonce
+	if p.User != nil { // the users of private URLs share the account that sends their markers
+		c.account = *p.User
 	}
 	if o.shares.isFree(c) || o.shares.allows(c, o.roomForBatches() <= 0) || !time.Now().Before(p.shareDeadline) {
 		o.shares.take(c)

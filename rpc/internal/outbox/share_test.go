@@ -254,7 +254,8 @@ func TestUsersOfPrivateURLsCountSeparately(t *testing.T) {
 	t.Parallel()
 	n := newNodeWithShares(t)
 	marker := func(nonce uint64, user int) *Draft {
-		return &Draft{Signed: transfer(aliceKey, nonce), Alias: &Alias{ChainID: 9, From: account(user), Nonce: nonce}}
+		signer := account(user)
+		return &Draft{Signed: transfer(aliceKey, nonce), User: &signer}
 	}
 	for nonce := range uint64(transfersInABlock) {
 		n.Send(t.Context(), marker(nonce, 0))

@@ -1,10 +1,13 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/ethereum/go-ethereum/accounts"
 	"github.com/ethereum/go-ethereum/common"
@@ -17,78 +20,152 @@ import (
 // maxAttempts is how many nonces are tried for one transaction.
 const maxAttempts = 10
 
-// signAndSend sends a transaction from an account of the node's.
-func (o *Outbox) signAndSend(ctx context.Context, p *parcel) (err error) {
-	if err := json.Unmarshal(p.Fields["from"], &p.from); err != nil || o.keyFor(p) == nil && !o.isOwn(ctx, p.from) {
-		return accounts.ErrUnknownAccount
-	}
-	var fields map[string]json.RawMessage
-	if p.tx, fields, err = o.fill(ctx, p.Fields); err != nil {
-		return err
-	}
-	if err := o.admit(ctx, p, func() {}); err != nil {
-		return err
-	}
-	defer o.release(1)
-	if p.Deliver != nil {
-		if err := p.Deliver(ctx); err != nil {
-			return err
-		}
-	}
+// ErrNotTried is the error of a draft that was not sent because an earlier one has failed.
+var ErrNotTried = errors.New("an earlier transaction was not sent")
 
-	// From here on a payload may have reached its parties, and other transactions count on the nonce.
-	ctx, cancel := detach(ctx)
-	defer cancel()
-	isSigned := false
-	sign := func(nonce uint64) (err error) {
-		if !isSigned || p.tx.Nonce() != nonce {
-			p.tx, err = o.sign(ctx, p, fields, nonce)
-			isSigned = err == nil
-		}
-		return err
+// SendInOrder is like [Outbox.Send] for drafts that have the same fields, and gives them nonces in their order. Their payloads
+// are delivered concurrently, and they share messages to geth.
+func (o *Outbox) SendInOrder(ctx context.Context, drafts []*Draft) (hashes []common.Hash, errs []error) {
+	parcels, deadline := make([]*parcel, len(drafts)), shareDeadline(ctx)
+	for i, d := range drafts {
+		parcels[i] = &parcel{Draft: d, isBulk: len(drafts) > bulkSize, shareDeadline: deadline}
 	}
-	send := func(nonce uint64) error {
-		if err := sign(nonce); err != nil {
-			return err
-		}
-		o.submit(ctx, []*parcel{p})
-		o.replaceForFree(ctx, p)
-		o.retryRefused(ctx, []*parcel{p})
-		return p.err
+	o.signAndSend(ctx, parcels...)
+	o.returnShares(parcels)
+	for _, p := range parcels {
+		hashes, errs = append(hashes, p.hash), append(errs, p.err)
 	}
-	if p.hasNonce() {
-		return send(p.tx.Nonce())
-	}
-	return o.sendInTurn(ctx, p.from, sign, send)
+	return hashes, errs
 }
 
-// sendInTurn calls send with the account's next nonce.
-//
-// The nonce can be part of a payload, which takes a while to reach the parties. So prepare is called at once
-// with the expected nonce, and only the calls of send wait for each other.
-func (o *Outbox) sendInTurn(ctx context.Context, account common.Address, prepare, send func(nonce uint64) error) error {
-	pendingNonce := func() (uint64, error) { return o.NextNonce(ctx, account) }
-	turn, err := o.turns.begin(account, pendingNonce)
-	if err != nil {
+// signAndSend sends transactions with the same fields from an account of the node's, until one fails.
+func (o *Outbox) signAndSend(ctx context.Context, parcels ...*parcel) {
+	first := parcels[0]
+	var unsigned *types.Transaction
+	var fields map[string]json.RawMessage
+	err := accounts.ErrUnknownAccount
+	if json.Unmarshal(first.Fields["from"], &first.from) == nil && (o.keyFor(first) != nil || o.isOwn(ctx, first.from)) {
+		unsigned, fields, err = o.fill(ctx, first.Fields)
+	}
+	var admitted []*parcel
+	hasFailed := false
+	send := func() {
+		if hasFailed {
+			giveUp(admitted)
+		} else {
+			o.deliverAndSend(ctx, admitted, fields)
+		}
+		o.release(len(admitted))
+		admitted, hasFailed = nil, hasFailed || slices.ContainsFunc(admitted, (*parcel).hasFailed)
+	}
+	for i, p := range parcels {
+		if p.from, p.tx, p.err = first.from, unsigned, err; err != nil {
+			continue
+		}
+		if p.err = o.admit(ctx, p, send); p.err == nil {
+			admitted = append(admitted, p)
+		}
+		if p.err != nil || hasFailed {
+			giveUp(parcels[i+1:])
+			break
+		}
+	}
+	send()
+}
+
+func (p *parcel) hasFailed() bool { return p.err != nil }
+
+func giveUp(parcels []*parcel) {
+	for _, p := range parcels {
+		p.err = cmp.Or(p.err, ErrNotTried)
+	}
+}
+
+// untilFailure takes a step for all parcels concurrently. It returns those before the first that fails, and gives up the others.
+func untilFailure(parcels []*parcel, step func(i int, p *parcel) error) []*parcel {
+	var wg sync.WaitGroup
+	for i, p := range parcels {
+		if i == len(parcels)-1 {
+			p.err = step(i, p) // most transactions come alone, and need no goroutine
+		} else {
+			wg.Go(func() { p.err = step(i, p) })
+		}
+	}
+	wg.Wait()
+	if failed := slices.IndexFunc(parcels, (*parcel).hasFailed); failed >= 0 {
+		giveUp(parcels[failed:])
+		return parcels[:failed]
+	}
+	return parcels
+}
+
+// deliverAndSend delivers the payloads of parcels that have passed all checks, and then signs and sends these.
+func (o *Outbox) deliverAndSend(ctx context.Context, parcels []*parcel, fields map[string]json.RawMessage) {
+	parcels = untilFailure(parcels, func(_ int, p *parcel) error {
+		if p.Deliver == nil {
+			return nil
+		}
+		return p.Deliver(ctx)
+	})
+	if len(parcels) == 0 {
+		return
+	}
+	// From here on a payload may have reached its parties, and other transactions count on the nonces.
+	ctx, cancel := detach(ctx)
+	defer cancel()
+	if first := parcels[0]; first.hasNonce() {
+		o.sendSigned(ctx, o.signFrom(ctx, parcels, fields, first.tx.Nonce()))
+	} else {
+		o.sendInTurn(ctx, parcels, fields)
+	}
+}
+
+// signFrom signs parcels with consecutive nonces, and returns those before the first failure.
+func (o *Outbox) signFrom(ctx context.Context, parcels []*parcel, fields map[string]json.RawMessage, first uint64) []*parcel {
+	return untilFailure(parcels, func(i int, p *parcel) (err error) {
+		if nonce := first + uint64(i); !p.isSigned || p.tx.Nonce() != nonce {
+			p.tx, err = o.sign(ctx, p, maps.Clone(fields), nonce)
+			p.isSigned = err == nil
+		}
 		return err
+	})
+}
+
+func (o *Outbox) sendSigned(ctx context.Context, parcels []*parcel) {
+	o.submit(ctx, parcels)
+	o.settleRefused(ctx, parcels)
+}
+
+// sendInTurn sends parcels with their account's next nonces.
+//
+// The nonce can be part of a payload, which takes a while to reach the parties. So the parcels are signed at once
+// with the expected nonces, and only their way to geth waits for the account's earlier transactions.
+func (o *Outbox) sendInTurn(ctx context.Context, parcels []*parcel, fields map[string]json.RawMessage) {
+	account := parcels[0].from
+	pendingNonce := func() (uint64, error) { return o.NextNonce(ctx, account) }
+	turn, err := o.turns.begin(account, uint64(len(parcels)), pendingNonce)
+	if err != nil {
+		untilFailure(parcels, func(int, *parcel) error { return err })
+		return
 	}
 	defer o.turns.end(account, turn)
-	if err := prepare(turn.nonce); err != nil {
-		return err
-	}
+	parcels = o.signFrom(ctx, parcels, fields, turn.nonce)
 	turn.wait()
 	for attempt := 1; ; attempt++ {
-		err := send(turn.nonce)
-		if err == nil {
+		parcels = o.signFrom(ctx, parcels, fields, turn.nonce)
+		o.sendSigned(ctx, parcels)
+		for ; len(parcels) > 0 && parcels[0].err == nil; parcels = parcels[1:] {
 			turn.nonce++
 		}
-		if attempt == maxAttempts || !geth.IsNonceTaken(err) {
-			return err
+		if len(parcels) == 0 || attempt == maxAttempts || !geth.IsNonceTaken(parcels[0].err) {
+			return
 		}
-		// A transaction outside the queue took the nonce.
+		// A transaction outside the queue took the nonce. Parcels that geth has accepted keep theirs.
+		parcels = slices.DeleteFunc(slices.Clone(parcels), func(p *parcel) bool { return !geth.IsNonceTaken(p.err) })
 		next, err := pendingNonce()
 		if err != nil {
-			return err
+			untilFailure(parcels, func(int, *parcel) error { return err })
+			return
 		}
 		turn.nonce = max(next, turn.nonce+1)
 	}

@@ -83,41 +83,56 @@ func (o *Outbox) Status(ctx context.Context, hash common.Hash) (*Status, error) 
 	return s, err
 }
 
-// summary answers quorumkit_outbox. It counts the transactions that this node has accepted, and lists each account's first one
-// that is older than the argument, in seconds. It leaves out an account whose queue has moved in that time, as under full load.
-func (o *Outbox) summary(req *jsonrpc.Request) (methods.Handler, error) {
-	var stuckAfter float64 = defaultStuckAfter
-	if err := req.DecodeParams(&stuckAfter); err != nil {
-		return nil, err
+// A Summary is the result of quorumkit_outbox.
+type Summary struct {
+	Count int       `json:"count"`
+	Stuck []*Status `json:"stuck"`
+}
+
+// Add adds transactions that wait elsewhere. It keeps the oldest of those that are stuck.
+func (s *Summary) Add(count int, stuck []*Status) {
+	s.Count, s.Stuck = s.Count+count, append(s.Stuck, stuck...)
+	slices.SortStableFunc(s.Stuck, func(a, b *Status) int { return cmp.Compare(a.Since, b.Since) })
+	s.Stuck = s.Stuck[:min(len(s.Stuck), maxStuckListed)]
+}
+
+// SummaryRoute returns the route of quorumkit_outbox, whose argument is the age from which a transaction is stuck, in seconds.
+func SummaryRoute(summarize func(ctx context.Context, stuckAfter float64) (*Summary, error)) methods.Route {
+	return func(req *jsonrpc.Request) (methods.Handler, error) {
+		var stuckAfter float64 = defaultStuckAfter
+		if err := req.DecodeParams(&stuckAfter); err != nil {
+			return nil, err
+		}
+		return func(ctx context.Context) (any, error) { return summarize(ctx, stuckAfter) }, nil
 	}
-	return func(ctx context.Context) (any, error) {
-		own, first, now := 0, map[common.Address]record{}, float64(time.Now().UnixMilli())/1000
-		o.mu.Lock()
-		for _, e := range o.entries {
-			if e.Accepted == 0 {
-				continue
-			}
-			if own++; now-float64(e.Accepted) >= stuckAfter {
-				if known, isKnown := first[e.From]; !isKnown || e.Nonce < known.Nonce {
-					first[e.From] = e.record
-				}
-			}
-		}
-		maps.DeleteFunc(first, func(_ common.Address, r record) bool {
-			return time.Since(o.entries[r.Hash].movedAt).Seconds() < stuckAfter
-		})
-		o.mu.Unlock()
-		oldest := slices.SortedFunc(maps.Values(first), func(a, b record) int { return cmp.Compare(a.Accepted, b.Accepted) })
-		stuck := []*Status{}
-		for _, e := range oldest[:min(len(oldest), maxStuckListed)] {
-			s, err := o.Status(ctx, e.Hash)
-			if err != nil {
-				return nil, err
-			}
-			if s.State == "pending" || s.State == "waiting" {
-				stuck = append(stuck, s)
+}
+
+// Summarize counts the transactions that this node has accepted, and lists each account's first one that is older than some
+// seconds. It leaves out an account whose queue has moved in that time, as under full load.
+func (o *Outbox) Summarize(ctx context.Context, stuckAfter float64) (*Summary, error) {
+	summary, first, now := &Summary{Stuck: []*Status{}}, map[common.Address]record{}, float64(time.Now().UnixMilli())/1000
+	o.mu.Lock()
+	summary.Count = o.own
+	for _, e := range o.entries {
+		if e.Accepted != 0 && now-float64(e.Accepted) >= stuckAfter {
+			if known, isKnown := first[e.From]; !isKnown || e.Nonce < known.Nonce {
+				first[e.From] = e.record
 			}
 		}
-		return map[string]any{"count": own, "stuck": stuck}, nil
-	}, nil
+	}
+	maps.DeleteFunc(first, func(_ common.Address, r record) bool {
+		return time.Since(o.entries[r.Hash].movedAt).Seconds() < stuckAfter
+	})
+	o.mu.Unlock()
+	oldest := slices.SortedFunc(maps.Values(first), func(a, b record) int { return cmp.Compare(a.Accepted, b.Accepted) })
+	for _, e := range oldest[:min(len(oldest), maxStuckListed)] {
+		s, err := o.Status(ctx, e.Hash)
+		if err != nil {
+			return nil, err
+		}
+		if s.State == "pending" || s.State == "waiting" {
+			summary.Stuck = append(summary.Stuck, s)
+		}
+	}
+	return summary, nil
 }

@@ -114,7 +114,7 @@ var rows = map[string]row{
 // subscriptions use the cursor of the filters.
 var withoutResults = strings.Fields(`
 	eth_coinbase personal_unlockAccount eth_signTransaction personal_signTransaction eth_subscribe
-	eth_sendRawTransaction eth_sendRawTransactionSync eth_sendRawPrivateTransaction eth_sendTransactionAsync
+	quorumkit_outbox eth_sendRawTransaction eth_sendRawTransactionSync eth_sendRawPrivateTransaction eth_sendTransactionAsync
 	eth_distributePrivateTransaction quorumkit_proposePartyChange quorumkit_votePartyChange quorumkit_voidPrivate
 	quorumExtension_extendContract quorumExtension_approveExtension quorumExtension_cancelExtension
 	quorumExtension_getExtensionStatus quorumExtension_generateExtensionApprovalUuid`)
@@ -142,7 +142,10 @@ func init() {
 	private.OpenURLsWith = func(t *testing.T, x *private.Node, client *geth.Client, box *outbox.Outbox) func(string) private.Port {
 		table := methods.NewTable(client, true)
 		box.Register(table)
-		api := privateapi.New(x, client, box)
+		api, err := privateapi.New(x, client, box, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
 		api.Patience = 0
 		api.Register(table)
 		s := served{private.Scene{}, api, func(path string) *methods.Table { return privateapi.TableAt(path, table, api) }}
@@ -175,7 +178,10 @@ func serveScene(t *testing.T, s private.Scene) served {
 	}
 	box.SyncTimeout = rpctest.Patience
 	box.Register(table)
-	api := privateapi.New(s.Node, client, box)
+	api, err := privateapi.New(s.Node, client, box, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
 	api.Register(table)
 	return served{s, api, func(path string) *methods.Table { return privateapi.TableAt(path, table, api) }}
 }

@@ -46,12 +46,30 @@ type draft struct {
 // A MarkerFunc returns the data of a transaction's marker for a nonce. It can be called again with another nonce.
 type MarkerFunc func(ctx context.Context, nonce uint64) ([]byte, error)
 
+// Unfit is a refusal whose cause is the transaction itself. All other errors of a [Sender] can pass.
+type Unfit struct{ error }
+
+func (u Unfit) Unwrap() error { return u.error }
+
+func unfit(err error) error {
+	if err == nil {
+		return nil
+	}
+	return Unfit{err}
+}
+
 // Prepare checks a transaction, and sets its parties and version. from is the sender's key, or empty for one of the node's own.
 //
 // All waiting for other parties happens here if possible, as the account's later transactions wait for whoever holds a nonce.
 // Before version 4 the nonce is part of the payload, so the result delivers it.
 func (s *Sender) Prepare(ctx context.Context, t *wire.Transaction, from string, to []string) (_ MarkerFunc, err error) {
-	defer func() { err = s.manager.ErrorWithNames(err) }()
+	defer func() {
+		if u, isUnfit := err.(Unfit); isUnfit {
+			err = Unfit{s.manager.ErrorWithNames(u.error)}
+		} else {
+			err = s.manager.ErrorWithNames(err)
+		}
+	}()
 	d := &draft{Transaction: t}
 	if err := s.complete(ctx, d, from, to); err != nil {
 		return nil, err
@@ -133,7 +151,7 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 	contract := d.To
 	if d.Message {
 		if d.To != nil && statedb.IsVoteOrCancel(d.Data) { // a proposal could get this address before the message runs, and would count it unchecked
-			return changes.ErrNoChange(*d.To)
+			return unfit(changes.ErrNoChange(*d.To))
 		}
 		if contract = nil; d.To == nil || s.IsPrivate(*d.To) {
 			return evm.ErrMessageToContract
@@ -181,14 +199,14 @@ func (s *Sender) completeProposal(ctx context.Context, d *draft, p *wire.Proposa
 	}
 	if p.IsExtension {
 		if d.Signed != nil || d.isStored { // the data is fixed, so the node cannot complete the request
-			return errors.New("a signed transaction cannot ask for an extension: use quorumExtension_extendContract")
+			return unfit(errors.New("a signed transaction cannot ask for an extension: use quorumExtension_extendContract"))
 		}
 		if p, err = s.changes.UpgradeExtension(ctx, d.identity, p); err != nil {
 			return err
 		}
 		d.Data = p.Encode()
 	} else if err := p.Validate(); err != nil {
-		return err
+		return unfit(err)
 	} else if err := s.changes.CheckVersions(ctx, p); err != nil {
 		return err
 	}
@@ -225,7 +243,7 @@ func (s *Sender) completeChange(ctx context.Context, d *draft, p *wire.Proposal,
 	d.recipients = wire.Without(d.Parties, d.sender)
 	if p.IsExtension {
 		if d.GroupChain = false; d.Signed != nil {
-			return errors.New("this extension takes no votes that are signed for the private URL")
+			return unfit(errors.New("this extension takes no votes that are signed for the private URL"))
 		}
 	}
 	if !p.IsExtension || d.To != nil {
@@ -253,7 +271,7 @@ func (s *Sender) completeChange(ctx context.Context, d *draft, p *wire.Proposal,
 	if _, err := statedb.NewResults(state, &s.Registry).RunChange(&trial, receipt); err != nil || receipt.Reason == "" {
 		return err
 	}
-	return errors.New(receipt.Reason)
+	return unfit(errors.New(receipt.Reason))
 }
 
 // DecidesOnParties reports whether a transaction proposes a change of parties, or votes on one.
@@ -348,7 +366,7 @@ func (s *Sender) partiesOfNew(identity *tm.Identity, from string, to []string) (
 // partiesOfCall returns the sender's key and all parties of a transaction to a contract.
 func (s *Sender) partiesOfCall(ctx context.Context, d *draft, from string, to []string) (string, []string, error) {
 	parties, err := s.WritableParties(*d.To)
-	if err == nil {
+	if err = unfit(err); err == nil {
 		err = s.agreement.Check(ctx, ledger.Scope{Addresses: []common.Address{*d.To}})
 	}
 	if err != nil {
@@ -386,7 +404,7 @@ func (s *Sender) partiesOfCall(ctx context.Context, d *draft, from string, to []
 		advice = fmt.Sprintf("their group has the URL %s, or use this node's private URL /private/%s",
 			g.Path(), strings.ReplaceAll(strings.Join(others, ","), "/", "%2F"))
 	}
-	return "", nil, fmt.Errorf("%v is private to %s: %s", *d.To, tm.JoinWithAnd(parties), advice)
+	return "", nil, unfit(fmt.Errorf("%v is private to %s: %s", *d.To, tm.JoinWithAnd(parties), advice))
 }
 
 // announce delivers the payload of a stored transaction, and waits until its announcement is in a block.
@@ -449,7 +467,7 @@ func (s *Sender) checkReach(ctx context.Context, t wire.Transaction) (seen uint6
 	if err != nil {
 		return t.Seen, err
 	}
-	return t.Seen, guard.Conflict()
+	return t.Seen, unfit(guard.Conflict())
 }
 
 // asExecuted returns a copy of a transaction with the sender and nonce that it runs with.
@@ -462,10 +480,11 @@ func (s *Sender) asExecuted(t *wire.Transaction) (wire.Transaction, error) {
 		return executed, nil
 	}
 	g, err := s.latestGroup(t.Parties)
-	if err == nil {
-		executed.From, executed.Nonce, err = t.Signer(g.ChainID)
+	if err != nil {
+		return executed, err
 	}
-	return executed, err
+	executed.From, executed.Nonce, err = t.Signer(g.ChainID)
+	return executed, unfit(err)
 }
 
 // checkTagged refuses to send a payload without a tag once this node or one of the parties has ended those.

@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/queue"
 )
 
 // A signer knows its transaction by another hash than the chain does: the alias. Several nodes can each send a marker for the same
@@ -18,21 +20,30 @@ import (
 // transaction, on all parties and for good. Any other marker has done nothing, and the transaction can still run, so the alias
 // never gets such a marker's receipt.
 
-// A sentMarker is this node's latest marker for an alias.
-type sentMarker struct {
-	hash      common.Hash
-	chainID   uint64 // of the group, if the transaction has one of its nonces
-	isEarlier bool   // than this start
+// resumeMarkers tells the queue which of its transactions have markers in the outbox, at a start.
+func (api *API) resumeMarkers() {
+	for _, each := range api.outbox.Aliases() {
+		if api.queue.Resume(each.Hash, each.InChain) || each.IsQueued {
+			continue
+		} else if each.ChainID == 0 {
+			api.marked.Add(each.Hash, each.InChain)
+			continue
+		}
+		account := queue.Account{ChainID: each.ChainID, From: each.From}
+		api.queue.Watch(queue.Tx{Account: account, Hash: each.Hash, Nonce: each.Nonce, Marker: each.InChain, Dropped: each.Dropped})
+	}
 }
 
 // chainHash returns the chain's hash of a transaction that its signer knows by another hash, the alias. That is a transaction
 // for a private URL, or one with v 37 or 38.
 func (api *API) chainHash(alias common.Hash) (common.Hash, bool) {
-	if hash, isKnown := api.Marker(alias); isKnown {
+	queued, isQueued := api.queue.Find(alias) // first, as a transaction leaves the queue after it has run
+	if hash, hasRun := api.Marker(alias); hasRun {
 		return hash, true
+	} else if isQueued {
+		return queued.Marker, queued.Marker != common.Hash{}
 	}
-	sent, isSent := api.aliases.Get(alias) // it has not run yet
-	return sent.hash, isSent
+	return api.marked.Get(alias)
 }
 
 // isOvertaken reports whether an alias has run with another marker than the one with some receipt of geth's.
@@ -42,85 +53,90 @@ func (api *API) isOvertaken(alias common.Hash, public json.RawMessage) bool {
 	return hasRun && marker != own
 }
 
-// failureOf returns the reason if this node's marker for an alias has run without using the nonce, and no other marker has used it.
-func (api *API) failureOf(ctx context.Context, alias common.Hash) (string, error) {
-	marker, isSent := api.aliases.Get(alias)
-	if _, hasRun := api.Marker(alias); hasRun || !isSent {
-		return "", nil
-	}
-	var public json.RawMessage
-	if err := api.geth.Call(ctx, &public, "eth_getTransactionReceipt", marker.hash); err != nil || string(public) == "null" {
-		return "", err
-	}
-	receipt, _, err := api.privateResult(ctx, public)
-	if receipt != nil && len(receipt.Signed) == 0 && marker.chainID != 0 { // a later marker may be waiting for its payload
-		if err := api.awaitGroup(ctx, marker.chainID, 0); err != nil {
-			return "", err
-		}
-	}
-	if _, hasRun := api.Marker(alias); hasRun || receipt == nil || len(receipt.Signed) > 0 { // it has used the nonce
-		return "", err
-	}
-	return api.WithNames(receipt.Reason) + "; its nonce is not used", nil
-}
-
-// statusByAlias lets quorumkit_transactionStatus answer for an alias with the state of its marker.
+// statusByAlias answers quorumkit_transactionStatus, also for an alias.
 func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
-	var alias common.Hash
-	if req.DecodeParams(&alias) != nil {
+	var hash common.Hash
+	if req.DecodeParams(&hash) != nil {
 		return nil, nil
 	}
-	return func(ctx context.Context) (any, error) {
-		status, err := api.statusOf(ctx, alias)
-		if err != nil {
-			return nil, err
-		} else if state := status.State; state == "included" || state != "unknown" && state != "dropped" && !api.aliases.Contains(alias) {
-			return status, nil
-		}
-		// An application sends a payment again that the node does not know or has dropped, so a node that is behind must not say that.
-		if err := api.awaitAliases(ctx, alias); err != nil {
-			return nil, err
-		}
-		return api.statusOf(ctx, alias)
-	}, nil
+	return func(ctx context.Context) (any, error) { return api.certainStatus(ctx, hash) }, nil
+}
+
+// certainStatus is statusOf after the gate. An application sends a payment again that the node does not know or has dropped, so a
+// node that is behind must not say that.
+func (api *API) certainStatus(ctx context.Context, hash common.Hash) (*outbox.Status, error) {
+	status, err := api.statusOf(ctx, hash)
+	if err != nil {
+		return nil, err
+	}
+	_, isQueued := api.queue.Find(hash)
+	if state := status.State; state == "included" || state != "unknown" && state != "dropped" && !isQueued && status.Hash == hash {
+		return status, nil
+	}
+	if err := api.awaitAliases(ctx, hash); err != nil {
+		return nil, err
+	}
+	return api.statusOf(ctx, hash)
 }
 
 // statusOf asks the executor last, as a marker can get into a block at any time, and is then included only if it counts.
 func (api *API) statusOf(ctx context.Context, alias common.Hash) (*outbox.Status, error) {
-	marker, _ := api.chainHash(alias)
-	status, err := api.outbox.Status(ctx, cmp.Or(marker, alias))
-	reason, doubt := api.failureOf(ctx, alias)
-	if ledger.ReasonOf(doubt) != "" {
-		return nil, doubt
-	} else if present, _ := api.chainHash(alias); present != marker {
-		return api.statusOf(ctx, alias)
-	} else if reason != "" {
-		return &outbox.Status{Hash: marker, State: "dropped", Reason: reason}, nil
+	queued, isQueued := api.queue.Find(alias)
+	status := queuedStatus(queued)
+	if status.State == "pending" && queued.Marker != (common.Hash{}) {
+		ofMarker, err := api.outbox.Status(ctx, queued.Marker)
+		if err != nil {
+			return nil, err
+		}
+		if ofMarker.BlockNumber != nil {
+			if _, err := api.gate.Enter(ctx, uint64(*ofMarker.BlockNumber), ledger.Scope{Transaction: &queued.Marker}, api.Patience); err != nil {
+				return nil, err
+			}
+		} else if ofMarker.State == "pending" || ofMarker.State == "waiting" {
+			status, ofMarker.Since = ofMarker, queued.Accepted
+		}
 	}
-	return status, err
+	if _, hasRun := api.Marker(alias); isQueued && !hasRun {
+		return status, nil
+	}
+	marker, _ := api.chainHash(alias)
+	return api.outbox.Status(ctx, cmp.Or(marker, alias))
 }
 
-// sendSync answers eth_sendRawTransactionSync for an alias. It fails like a transaction that was dropped if the marker does nothing.
-func (api *API) sendSync(req *jsonrpc.Request, alias common.Hash, send func(context.Context) (common.Hash, error)) (methods.Handler, error) {
-	outcome := func(ctx context.Context, alias common.Hash) (any, error) {
-		if reason, err := api.failureOf(ctx, alias); ledger.ReasonOf(err) != "" {
-			return nil, err
-		} else if reason != "" {
-			return &jsonrpc.Error{Code: jsonrpc.CodeServer, Message: "the transaction was dropped: " + reason, Data: alias}, nil
-		}
-		return api.receiptOf(ctx, alias)
+// queuedStatus returns the state of a transaction that has no marker on its way.
+func queuedStatus(tx queue.State) *outbox.Status {
+	s := &outbox.Status{Hash: tx.Hash, State: "pending", From: tx.From, Nonce: (*hexutil.Uint64)(&tx.Nonce), Since: tx.Accepted, Reason: tx.Delay}
+	if tx.Dropped != "" {
+		s.State, s.Reason, s.ReplacedBy = "dropped", tx.Dropped, tx.ReplacedBy
+	} else if tx.WaitsFor != nil {
+		s.State, s.WaitsForNonce = "waiting", (*hexutil.Uint64)(tx.WaitsFor)
 	}
-	wait, err := api.outbox.Sync(req, alias, func(ctx context.Context, alias common.Hash) (any, error) {
-		return untilCurrent(ctx, api, func() (any, error) { return outcome(ctx, alias) })
-	}, send)
+	return s
+}
+
+// summarize answers quorumkit_outbox with the queue's transactions too.
+func (api *API) summarize(ctx context.Context, stuckAfter float64) (*outbox.Summary, error) {
+	summary, err := api.outbox.Summarize(ctx, stuckAfter)
 	if err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context) (any, error) {
-		result, err := wait(ctx)
-		if failure, hasFailed := result.(*jsonrpc.Error); hasFailed {
-			return nil, failure
+	count, stuck := api.queue.Unsent(stuckAfter)
+	states := make([]*outbox.Status, len(stuck))
+	for i, tx := range stuck {
+		states[i] = queuedStatus(tx)
+	}
+	summary.Add(count, states)
+	return summary, nil
+}
+
+// receiptOrReason returns the receipt of a transaction for a private URL, or an [outbox.Dropped].
+func (api *API) receiptOrReason(ctx context.Context, alias common.Hash) (any, error) {
+	return untilCurrent(ctx, api, func() (any, error) {
+		if queued, _ := api.queue.Find(alias); queued.Dropped != "" {
+			if status, err := api.certainStatus(ctx, alias); err == nil && status.State == "dropped" {
+				return nil, outbox.Dropped(status.Reason)
+			}
 		}
-		return result, err
-	}, nil
+		return api.receiptOf(ctx, alias)
+	})
 }

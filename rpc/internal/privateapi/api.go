@@ -22,6 +22,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/queue"
 )
 
 // API holds the state of the private methods.
@@ -43,9 +44,10 @@ type API struct {
 	filters   logFilters
 	public    *lru.Cache[common.Address, struct{}] // addresses with public code
 	creations creations
-	aliases   *lru.Cache[common.Hash, sentMarker] // see chainHash
-	tables    *lru.Cache[string, *methods.Table]  // of private URLs, by path
-	signers   signers
+	queue     *queue.Queue
+	marked    *lru.Cache[common.Hash, common.Hash] // the chain's hashes of the transactions that were sent with v 37 or 38
+	tables    *lru.Cache[string, *methods.Table]   // of private URLs, by path
+	senders   *lru.Cache[queue.Account, struct{}]  // accounts that have used private URLs lately; see forksChains
 	reverts   revertReasons
 	answering sync.Mutex    // is held until an answer to a notice counts, so that a correction is not taken for a repetition
 	async     chan struct{} // has an element for each asynchronous transaction under way
@@ -54,34 +56,41 @@ type API struct {
 // cacheSize is how many contracts, transactions and signers are remembered.
 const cacheSize = 10_000
 
-func newAPI(x executor, guarded ledger.Guarded, client *geth.Client, box *outbox.Outbox) *API {
-	api := &API{
+func newAPI(x executor, guarded ledger.Guarded, client *geth.Client, box *outbox.Outbox, secret []byte) (api *API, err error) {
+	api = &API{
 		Patience:  2 * time.Second,
 		outbox:    box,
 		executor:  x,
 		geth:      client,
 		public:    lru.NewCache[common.Address, struct{}](cacheSize),
 		creations: creations{lru.NewCache[common.Address, creation](cacheSize)},
-		aliases:   lru.NewCache[common.Hash, sentMarker](cacheSize),
+		marked:    lru.NewCache[common.Hash, common.Hash](cacheSize),
 		tables:    lru.NewCache[string, *methods.Table](maxCachedURLs),
-		signers:   signers{known: lru.NewBasicLRU[signerKey, *signer](cacheSize)},
+		senders:   lru.NewCache[queue.Account, struct{}](cacheSize),
 		reverts:   revertReasons{blocks: lru.NewBasicLRU[common.Hash, func() map[common.Hash]hexutil.Bytes](maxTracedBlocks)},
 		async:     make(chan struct{}, maxAsync),
 	}
 	api.gate = ledger.NewGate(guarded, api.isSurelyPublic)
-	for marker, alias := range box.Aliases {
-		api.noteAlias(marker, &alias, true)
+	if api.queue, err = queue.Open(courier{api}, queue.Settings{Directory: box.Directory, Secret: secret, Lifetime: box.Lifetime}); err != nil {
+		return nil, err
 	}
-	return api
+	api.resumeMarkers()
+	return api, nil
 }
 
-// New returns the methods of a node.
-func New(node *private.Node, client *geth.Client, box *outbox.Outbox) *API {
+// StartQueue keeps the transactions for private URLs moving, once isCaughtUp returns true, and until stop is called.
+func (api *API) StartQueue(isCaughtUp func() bool) (stop func()) {
+	api.queue.Start(isCaughtUp)
+	return api.queue.Close
+}
+
+// New returns the methods of a node. secret is the key of its private state, if that has one.
+func New(node *private.Node, client *geth.Client, box *outbox.Outbox, secret []byte) (*API, error) {
 	backend := struct {
 		*private.Node
 		manager
 	}{node, node.Manager}
-	return newAPI(backend, node, client, box)
+	return newAPI(backend, node, client, box, secret)
 }
 
 // Start starts to run private transactions; geth must be up. stop returns once the private state is closed.
@@ -96,7 +105,9 @@ func Start(
 	if err != nil {
 		return nil, nil, fmt.Errorf("private transactions: %w", err)
 	}
-	started = New(node, client, box)
+	if started, err = New(node, client, box, settings.Secret); err != nil {
+		return nil, nil, errors.Join(err, node.Close())
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
@@ -150,6 +161,7 @@ func (api *API) Register(table *methods.Table) {
 		"eth_getQuorumPayload":             {Right: auth.Read, Route: api.quorumPayload},
 		"eth_getTransactionByHash":         {Amend: api.findByAlias},
 		"quorumkit_transactionStatus":      {Route: api.statusByAlias},
+		"quorumkit_outbox":                 {Route: outbox.SummaryRoute(api.summarize)},
 
 		"eth_getLogs":          {Route: api.getLogs},
 		"eth_newFilter":        {Route: api.newFilter, HasEffect: true},

@@ -183,6 +183,8 @@ func (x *fakeExecutor) Describe(keys ...string) string {
 	return strings.Join(x.Names(keys...), " and ")
 }
 func (x *fakeExecutor) WithNames(message string) string        { return message }
+func (x *fakeExecutor) ErrorWithNames(err error) error         { return err }
+func (x *fakeExecutor) CheckSignedFor([]string) error          { return nil }
 func (x *fakeExecutor) Mandatory(common.Address) []string      { return nil }
 func (x *fakeExecutor) Marker(common.Hash) (common.Hash, bool) { return common.Hash{}, false }
 
@@ -348,7 +350,11 @@ func configFor(t *testing.T, fake *rpctest.FakeGeth, x fakeNode, changes ...func
 		t.Fatal(err)
 	}
 	box.Register(table)
-	api := newAPI(x, x, client, box)
+	api, err := newAPI(x, x, client, box, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(api.queue.Close)
 	api.FreeGas, api.Patience = true, patience
 	for _, change := range changes {
 		change(api)

@@ -3,7 +3,9 @@ package privateapi
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
@@ -99,8 +102,14 @@ func refuse(format string, values ...any) error {
 
 // notSent returns the error for a transaction that could not be sent.
 func notSent(err error) error {
-	if ledger.ReasonOf(err) != "" {
+	if ledger.ReasonOf(err) != "" || errors.As(err, new(private.Unfit)) || errors.Is(err, context.Canceled) {
 		return fmt.Errorf("%w; nothing was sent", err)
 	}
 	return jsonrpc.Errorf(jsonrpc.CodeServer, "%v; nothing was sent", err)
+}
+
+// isRefusal reports whether an error is one of refuse.
+func isRefusal(err error) bool {
+	var found *jsonrpc.Error
+	return errors.As(err, &found) && found.Code == jsonrpc.CodeInvalidParams
 }

@@ -28,6 +28,7 @@ type directory interface {
 	Status() private.Status
 	Block() uint64
 	Reached() uint64
+	Moved() <-chan struct{}
 	WatchCatchUp() (hasCaughtUp func() bool)
 	KnowsAllContracts() bool
 	Blocks(ctx context.Context) <-chan statedb.Block
@@ -52,6 +53,7 @@ type groupReader interface {
 	GroupOf(parties []string, block uint64) (*statedb.Group, error)
 	GroupWithChainID(ctx context.Context, chainID, block uint64) (*statedb.Group, error)
 	Groups(ctx context.Context, block uint64) ([]*statedb.Group, error)
+	CheckSignedFor(parties []string) error
 	RememberGroup(parties []string) error
 	GroupFacts(parties []string) (contracts int, isFinal bool)
 	HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, error)
@@ -83,5 +85,6 @@ type manager interface {
 	Names(keys ...string) []string
 	Describe(keys ...string) string
 	WithNames(message string) string
+	ErrorWithNames(err error) error
 	Stored(ctx context.Context, hash []byte) ([]byte, error)
 }

@@ -69,8 +69,12 @@ func (api *API) prepare(ctx context.Context, args *txArgs) error {
 		return err
 	}
 	args.Gas = min(uint64(*args.gas), maxGas)
-	if needed := api.intrinsicGas(args.To, args.Data); args.Gas < needed {
-		return refuse("%v: gas %d, minimum needed %d", core.ErrIntrinsicGas, args.Gas, needed)
+	return api.checkIntrinsicGas(args, args.Gas)
+}
+
+func (api *API) checkIntrinsicGas(args *txArgs, gas uint64) error {
+	if needed := api.intrinsicGas(args.To, args.Data); gas < needed {
+		return refuse("%v: gas %d, minimum needed %d", core.ErrIntrinsicGas, gas, needed)
 	}
 	return nil
 }
@@ -100,8 +104,19 @@ func (api *API) intrinsicGas(to *common.Address, data []byte) uint64 {
 	return gas
 }
 
-// sendPrepared sends the marker of a transaction. The outbox has the payload delivered once the marker has passed all checks.
+// sendPrepared sends the marker of a transaction.
 func (api *API) sendPrepared(ctx context.Context, args *txArgs, alias *outbox.Alias) (common.Hash, error) {
+	draft, sent := api.markerDraft(args, alias)
+	hash, err := api.outbox.Send(ctx, draft)
+	if err == nil {
+		api.creations.add(sent)
+	}
+	return hash, err
+}
+
+// markerDraft returns the marker of a transaction, and its payload. The outbox has that delivered once the marker has passed all
+// checks.
+func (api *API) markerDraft(args *txArgs, alias *outbox.Alias) (*outbox.Draft, *wire.Transaction) {
 	sent, draft := args.Transaction, &outbox.Draft{Fields: api.marker(args, args.nonce, nil), Alias: alias}
 	if sent.HasNonce = args.nonce != nil; sent.HasNonce {
 		sent.Nonce = uint64(*args.nonce)
@@ -110,11 +125,7 @@ func (api *API) sendPrepared(ctx context.Context, args *txArgs, alias *outbox.Al
 		draft.Data, err = api.deliver(ctx, &sent, args.parties)
 		return err
 	}
-	hash, err := api.outbox.Send(ctx, draft)
-	if err == nil {
-		api.creations.add(&sent)
-	}
-	return hash, err
+	return draft, &sent
 }
 
 // deliver is [private.Sender.Prepare] with the errors for a client.

@@ -102,7 +102,9 @@ func (api *API) sendRawPrivate(req *jsonrpc.Request) (methods.Handler, error) {
 			args.Parties, _ = api.PartiesOfNew(ctx, args.from, args.to)
 			api.creations.add(&args.Transaction)
 		}
-		api.noteAlias(hash, draft.Alias, false)
+		if draft.Alias != nil {
+			api.marked.Add(draft.Alias.Hash, hash)
+		}
 		return hash, nil
 	}, nil
 }
@@ -165,8 +167,12 @@ func argsOf(tx *types.Transaction) (*txArgs, error) {
 	if err != nil {
 		return nil, refuse("invalid sender: %v", err)
 	}
+	return argsFrom(sender, tx), nil
+}
+
+func argsFrom(sender common.Address, tx *types.Transaction) *txArgs {
 	gas := hexutil.Uint64(tx.Gas())
-	return &txArgs{Transaction: wire.Transaction{From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: tx.Data()}, gas: &gas}, nil
+	return &txArgs{Transaction: wire.Transaction{From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: tx.Data()}, gas: &gas}
 }
 
 // addToV returns a copy of a legacy transaction with another v.

@@ -52,33 +52,36 @@ func (c creations) add(t *wire.Transaction) {
 	}
 }
 
-// resolveTarget checks the recipient of a private transaction. It makes a transaction to an account a message, and waits for
-// a contract whose creation is not in a block yet.
-func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
-	if args.To == nil || args.Overrides.HasCode(*args.To) {
-		return nil
+// findTarget checks the recipient of a private transaction, and makes a transaction to an account a message. It returns false if
+// the recipient is neither a contract nor an account so far.
+func (api *API) findTarget(ctx context.Context, args *txArgs) (isKnown bool, _ error) {
+	if args.To == nil || args.Message || args.Overrides.HasCode(*args.To) || api.isPrivate(*args.To) { // the sender passes the gate
+		return true, nil
 	}
 	to := *args.To
-	if api.isPrivate(to) { // the sender passes the gate
-		return nil
-	}
 	view, err := api.enter(ctx, nil, lists)
 	if err != nil || api.isPrivate(to) {
-		return err
+		return true, err
 	}
 	if isPublic, err := api.isPublicContract(ctx, to); err != nil {
-		return err
+		return false, err
 	} else if to == create2Factory {
-		return refuse("%v is the public CREATE2 factory, which would give all groups the same addresses: deploy a private "+
+		return true, refuse("%v is the public CREATE2 factory, which would give all groups the same addresses: deploy a private "+
 			"factory and pass it as --create2-deployer, as docs/how-to/private-transactions.md shows", to)
 	} else if isPublic {
-		return refuse("%v is a public contract, which a private transaction cannot change", to)
+		return true, refuse("%v is a public contract, which a private transaction cannot change", to)
 	}
+	args.Message = !api.creations.Contains(to) && (to == args.From || api.isAccount(ctx, to) || api.isKnownAccount(ctx, view, to))
+	return args.Message, nil
+}
+
+// resolveTarget is like findTarget, but waits for a contract whose creation is not in a block yet.
+func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
+	if isKnown, err := api.findTarget(ctx, args); isKnown || err != nil {
+		return err
+	}
+	to := *args.To
 	pending, isPending := api.creations.Get(to)
-	if !isPending && (to == args.From || api.isAccount(ctx, to) || api.isKnownAccount(ctx, view, to)) {
-		args.Message = true
-		return nil
-	}
 	senders := []common.Address{pending.markerSender}
 	if !isPending {
 		// A pending call to a factory may create the contract. The node sends the markers of a private URL.

@@ -18,6 +18,7 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/queue"
 )
 
 // payloadHashLength is the length of the hash by which transaction managers know a payload.
@@ -29,8 +30,8 @@ const payloadHashLength = 64
 func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
 	_, hasRun := api.Marker(hash)
 	// The transaction may have run with another party's marker, which the node forgets only in a repair or a restore.
-	marker, isSent := api.aliases.Get(hash)
-	if !hasRun && isSent && !marker.isEarlier && api.outbox.Has(marker.hash) || api.KnowsAllContracts() {
+	queued, _ := api.queue.Find(hash)
+	if !hasRun && queued.IsNew || api.KnowsAllContracts() {
 		return nil
 	}
 	enter := func(patience time.Duration) (err error) {
@@ -41,8 +42,8 @@ func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
 		} else {
 			_, err = api.gate.Enter(ctx, api.Block(), lists, patience)
 		}
-		if ledger.ReasonOf(err) == "" && !hasRun && marker.chainID != 0 { // its group is known, so every URL can wait for that
-			return api.awaitGroup(ctx, marker.chainID, patience)
+		if ledger.ReasonOf(err) == "" && !hasRun && queued.ChainID != 0 { // its group is known, so every URL can wait for that
+			return api.awaitGroup(ctx, queued.ChainID, patience)
 		}
 		return err
 	}
@@ -119,13 +120,14 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 	if gjson.GetBytes(response, "result").Raw != "null" || req.DecodeParams(&alias) != nil {
 		return response
 	}
+	queued, _ := api.queue.Find(alias)
 	public, isAlias, err := api.lookUp(ctx, req.Method, alias)
-	if public == nil {
+	if err == nil && queued.Raw != nil && !api.hasRunAs(ctx, alias, public) {
+		return req.Response(describeQueued(queued.Tx), nil)
+	} else if public == nil {
 		return req.Response(nil, err)
 	} else if !isAlias { // geth has got it meanwhile
 		return req.Response(public, nil)
-	} else if failure, _ := api.failureOf(ctx, alias); failure != "" { // the transaction is described while its result is not known
-		return response
 	}
 	payload, err := api.payloadOf(ctx, public)
 	if err != nil {
@@ -138,6 +140,19 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 	}
 	v, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "v").Str)
 	return req.Response(jsonrpc.WithFields(public, jsonrpc.Fields{"hash": alias, "v": hexutil.Uint64(v + privateMark)}), nil)
+}
+
+// hasRunAs reports whether an alias has run with a marker as geth describes it. Until then it is pending, wherever its marker is.
+func (api *API) hasRunAs(ctx context.Context, alias common.Hash, marker json.RawMessage) bool {
+	if block := blockOf(marker); block > 0 {
+		api.gate.Enter(ctx, block, lists, api.Patience)
+	}
+	counting, hasRun := api.Marker(alias)
+	return hasRun && counting == common.HexToHash(gjson.GetBytes(marker, "hash").Str)
+}
+
+func describeQueued(tx queue.Tx) json.RawMessage {
+	return describeSigned(decodeQueued(tx), tx.From, tx.Nonce, nil)
 }
 
 // describeSigned describes a user's transaction, at the place of its marker in the chain.
@@ -159,6 +174,9 @@ func (api *API) findRawByAlias(ctx context.Context, req *jsonrpc.Request, respon
 	var alias common.Hash
 	if result := gjson.GetBytes(response, "result").Raw; result != `"0x"` && result != "null" || req.DecodeParams(&alias) != nil {
 		return response
+	}
+	if queued, _ := api.queue.Find(alias); queued.Raw != nil {
+		return req.Response(hexutil.Bytes(queued.Raw), nil)
 	}
 	public, isAlias, err := api.lookUp(ctx, "eth_getTransactionByHash", alias)
 	if err != nil {

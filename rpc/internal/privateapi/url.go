@@ -123,13 +123,17 @@ func (u *privateURL) table(root *methods.Table) *methods.Table {
 		"eth_call":                   {Route: u.read(u.api.callResult)},
 		"eth_estimateGas":            {Route: u.read(u.api.gasEstimate)},
 		"eth_sendTransaction":        {Route: u.sendTransaction},
-		"eth_sendRawTransaction":     {Route: u.sendRaw},
-		"eth_sendRawTransactionSync": {Route: u.sendRaw},
+		"eth_sendRawTransaction":     {Sends: u.sendRaw, Private: true},
+		"eth_sendRawTransactionSync": {Route: u.sendRawSync},
 		"eth_sendTransactionAsync":   {Route: u.api.sendAsync(table)},
 		"personal_sendTransaction":   {Route: withoutPassword(table, "eth_sendTransaction")},
 	}
 	for name, method := range own {
-		table.Add(name, method)
+		if method.Sends != nil { // the routes of the plain URL would see the request first
+			table.Replace(name, method)
+		} else {
+			table.Add(name, method)
+		}
 	}
 	u.registerView(table)
 	table.Check = func(req *jsonrpc.Request) error {

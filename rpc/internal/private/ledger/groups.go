@@ -192,9 +192,12 @@ func (r *Reader) originOf(ctx context.Context, state *statedb.State, chainID uin
 	return origin, nil
 }
 
+// ErrNoGroup is in the error for a chain id that none of the node's groups has.
+var ErrNoGroup = errors.New("this node is no party of a private group")
+
 func errNoGroup(chainID uint64) error {
-	return fmt.Errorf("this node is no party of a private group with chain id %d, or no longer: `quorumkit private list` "+
-		"shows its groups, and `quorumkit connect --private-for NAME` starts a new one", chainID)
+	return fmt.Errorf("%w with chain id %d, or no longer: `quorumkit private list` shows its groups, and "+
+		"`quorumkit connect --private-for NAME` starts a new one", ErrNoGroup, chainID)
 }
 
 // GroupNonce returns the nonce of an account's next signed transaction for these parties, after a block.
