@@ -39,8 +39,8 @@ import (
 
 const (
 	pollInterval    = 20 * time.Millisecond
-	shutdownTimeout = 2 * time.Second
-	newKeyFile      = "tm/unused" // written with the key (model/node_keys.py)
+	shutdownTimeout = 500 * time.Millisecond // for the last responses to leave
+	newKeyFile      = "tm/unused"            // written with the key (model/node_keys.py)
 )
 
 // options are the command's flags.
@@ -167,6 +167,7 @@ func run(ctx context.Context, o options) error {
 	}
 	httpServer := port.Start(listener)
 	closePort := sync.OnceFunc(func() {
+		port.Stop()
 		ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 		defer cancel()
 		httpServer.Shutdown(ctx)
@@ -226,7 +227,7 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	defer socket.Close()
-	go server.ServeSocket(socket, table, append(splitList(o.modules), "quorumkit"))
+	go port.ServeSocket(socket, table, append(splitList(o.modules), "quorumkit"))
 	if o.graphQL {
 		if err := port.EnableGraphQL(ctx, client, idle.Clock(o.idleFile).Now); err != nil {
 			return err

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/tidwall/gjson"
 )
@@ -51,6 +52,8 @@ func (r *Request) Response(result any, err error) []byte {
 	if err != nil {
 		if errors.Is(err, context.DeadlineExceeded) {
 			err = ErrTimeout
+		} else if errors.Is(err, context.Canceled) { // or the client has left, and reads nothing
+			err = errors.New(strings.Replace(err.Error(), context.Canceled.Error(), "the node is stopping", 1))
 		}
 		rpcErr := &Error{Code: CodeServer, Message: err.Error()}
 		var withData interface{ ErrorData() any }

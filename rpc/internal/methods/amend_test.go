@@ -16,8 +16,8 @@ func TestBlockWithoutItsPrivatePartIsNotReturnedAfterTheDeadline(t *testing.T) {
 		return req.Response("with private logs", nil)
 	}
 	table.Add(req.Method, Method{Amend: show, Private: true})
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
+	ctx, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
 	if got := table.amend(ctx, req, req.Response("geth's block", nil), time.Now()); !strings.Contains(string(got), "timed out") {
 		t.Errorf("%s", got)
 	}

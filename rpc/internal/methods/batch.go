@@ -126,7 +126,7 @@ func (t *Table) runGroup(ctx context.Context, items []batchItem) {
 		switch item := &items[i]; {
 		case item.response != nil:
 		case item.handler != nil && ctx.Err() != nil: // its handler may not have run, so geth must not get the request
-			item.response = item.req.Response(nil, jsonrpc.ErrTimeout)
+			item.response = item.req.Response(nil, ctx.Err())
 		default:
 			if !t.canJoin(message, item.req) {
 				t.forwardTogether(ctx, message)

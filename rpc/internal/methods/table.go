@@ -317,7 +317,7 @@ func (t *Table) amend(ctx context.Context, req *jsonrpc.Request, response []byte
 	case ctx.Err() == nil:
 		return e.Amend(ctx, req, response, start)
 	case e.Private: // geth's answer would silently lack the private transactions
-		return req.Response(nil, jsonrpc.ErrTimeout)
+		return req.Response(nil, ctx.Err())
 	}
 	return response
 }

@@ -22,7 +22,7 @@ var errBlobs = errors.New("this chain has no blob transactions (EIP-4844); nothi
 // beforeWaiting if it has to wait for either.
 func (o *Outbox) admit(ctx context.Context, p *parcel, beforeWaiting func()) error {
 	if err := ctx.Err(); err != nil {
-		return err
+		return notSent(err)
 	}
 	if p.tx.Type() == types.BlobTxType { // geth would return a hash, and drop it
 		return errBlobs
@@ -49,6 +49,13 @@ func (o *Outbox) admit(ctx context.Context, p *parcel, beforeWaiting func()) err
 		return err
 	}
 	return o.reserve(ctx, p, beforeWaiting)
+}
+
+func notSent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w; nothing was sent", err)
 }
 
 // checkAccount applies geth's checks of nonce and balance early, so that no payload is delivered in vain.

@@ -249,7 +249,7 @@ func (o *Outbox) waitForShare(ctx context.Context, p *parcel, beforeWaiting func
 		o.shares.isStalled = true
 		o.grantShares()
 	}
-	return ctx.Err()
+	return notSent(ctx.Err())
 }
 
 // claimShare takes a part of the share for a transaction. If the transaction has to wait, the claim has a channel.

@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"math"
 	"math/big"
 	"slices"
@@ -274,7 +275,7 @@ func TestUsersOfPrivateURLsCountSeparately(t *testing.T) {
 	if _, err := n.Send(t.Context(), marker(transfersInABlock, 1)); err != nil {
 		t.Error(err)
 	}
-	if leave(); <-result != context.Canceled || len(n.shares.waiting) != 0 {
+	if leave(); !errors.Is(<-result, context.Canceled) || len(n.shares.waiting) != 0 {
 		t.Error("a request still waits after its client has left")
 	}
 }

@@ -47,6 +47,7 @@ type Server struct {
 	graphQL  http.Handler   // nil if GraphQL is off
 	nonParty *methods.Table // for API keys without the right "private"
 	isOpen   atomic.Bool
+	requests requests
 }
 
 // New returns a server that serves HTTP and WebSocket on one port, as geth does (node/rpcstack.go).
@@ -55,6 +56,7 @@ func New(config Config) *Server {
 		config.Timeout = geth.RequestTimeout
 	}
 	s := &Server{config: config}
+	s.requests.ctx, s.requests.interrupt = context.WithCancel(context.Background())
 	s.http = s.newHTTPHandler()
 	return s
 }
@@ -74,6 +76,7 @@ func (s *Server) Start(listener net.Listener) *http.Server {
 		Handler: s, ReadTimeout: readTimeout, ReadHeaderTimeout: readTimeout, IdleTimeout: 120 * time.Second,
 		// There is time for the request, for a transaction that is being sent at the deadline, and for the response.
 		WriteTimeout: 3 * s.config.Timeout,
+		BaseContext:  func(net.Listener) context.Context { return s.requests.ctx },
 	}
 	go httpServer.Serve(listener)
 	return httpServer
@@ -81,15 +84,22 @@ func (s *Server) Start(listener net.Listener) *http.Server {
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.URL.Path, r.URL.RawPath = s.withoutPrefix(r.URL.Path), ""
-	switch {
-	case !s.isOpen.Load():
+	if !s.isOpen.Load() {
 		w.Header().Set("Retry-After", "1")
 		writeError(w, http.StatusServiceUnavailable, jsonrpc.Errorf(jsonrpc.CodeServer, notReadyMessage))
-	case s.graphQL != nil && strings.HasPrefix(r.URL.Path, graphQLPath):
-		s.serveGraphQL(w, r)
-	case s.config.WSHost != "" && websocket.IsWebSocketUpgrade(r):
+		return
+	}
+	switch isGraphQL := s.graphQL != nil && strings.HasPrefix(r.URL.Path, graphQLPath); {
+	case !isGraphQL && s.config.WSHost != "" && websocket.IsWebSocketUpgrade(r):
 		s.serveWebSocket(w, r)
+	case !s.requests.begin():
+		w.Header().Set("Connection", "close")
+		writeError(w, http.StatusServiceUnavailable, errStopping)
+	case isGraphQL:
+		defer s.requests.end()
+		s.serveGraphQL(w, r)
 	default:
+		defer s.requests.end()
 		s.http.ServeHTTP(w, r)
 	}
 }

@@ -21,7 +21,7 @@ func ListenUnix(path string) (net.Listener, error) {
 
 // ServeSocket serves JSON-RPC on a unix socket until the listener is closed. As on geth's own socket, messages are consecutive
 // JSON values, and batches have no limits.
-func ServeSocket(listener net.Listener, table *methods.Table, modules []string) {
+func (s *Server) ServeSocket(listener net.Listener, table *methods.Table, modules []string) {
 	for {
 		conn, err := listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -30,7 +30,7 @@ func ServeSocket(listener net.Listener, table *methods.Table, modules []string) 
 			time.Sleep(acceptPause)
 			continue
 		}
-		go endpoint{table: table, modules: modules}.serveStream(socket{conn, json.NewDecoder(bufio.NewReader(conn))})
+		go endpoint{table: table, modules: modules}.serveStream(socket{conn, json.NewDecoder(bufio.NewReader(conn))}, &s.requests)
 	}
 }
 

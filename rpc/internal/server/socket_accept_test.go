@@ -18,7 +18,7 @@ func (l *failingListener) Accept() (conn net.Conn, err error) {
 
 func TestSocketAcceptsAgainAfterAShortageOfDescriptors(t *testing.T) {
 	listener := &failingListener{errs: []error{syscall.EMFILE, net.ErrClosed}}
-	ServeSocket(listener, nil, nil)
+	New(Config{}).ServeSocket(listener, nil, nil)
 	if len(listener.errs) > 0 {
 		t.Fatal("the socket was given up before it was closed")
 	}

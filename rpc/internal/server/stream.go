@@ -20,10 +20,15 @@ type stream interface {
 }
 
 // serveStream answers a client's messages, in any order, until the connection ends or its key is no longer valid.
-func (e endpoint) serveStream(conn stream) {
+func (e endpoint) serveStream(conn stream, all *requests) {
 	ctx, cancel := e.key.WhileValid()
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
+
+	// A stop interrupts the requests, and leaves the connection open for their answers.
+	working, interrupt := context.WithCancel(ctx)
+	defer interrupt()
+	defer context.AfterFunc(all.ctx, interrupt)()
 
 	var writing sync.Mutex
 	write := func(message []byte) error {
@@ -35,8 +40,8 @@ func (e endpoint) serveStream(conn stream) {
 		}
 		return err
 	}
-	subscriptions := subscription.NewSet(ctx, write, func(reason error) {
-		if ctx.Err() == nil {
+	subscriptions := subscription.NewSet(working, write, func(reason error) {
+		if working.Err() == nil {
 			fmt.Printf("WARN closed a connection with subscriptions: %v\n", reason)
 			cancel()
 		}
@@ -53,12 +58,20 @@ func (e endpoint) serveStream(conn stream) {
 			write(jsonrpc.ErrorResponse(err))
 			return
 		}
+		if !all.begin() {
+			if response := refuseAll(reqs, isBatch); response != nil {
+				write(response)
+			}
+			continue
+		}
 		select {
 		case inFlight <- struct{}{}:
 		case <-ctx.Done():
+			all.end()
 			return
 		}
 		go func() {
+			defer all.end()
 			defer func() { <-inFlight }()
 			ctx, responded := subscriptions.NewContext()
 			defer responded()

@@ -58,7 +58,7 @@ func TestUnixSocket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go server.ServeSocket(listener, methods.NewTable(geth.NewClient(fake.Path), false), []string{"eth", "admin"})
+	go server.New(server.Config{}).ServeSocket(listener, methods.NewTable(geth.NewClient(fake.Path), false), []string{"eth", "admin"})
 	conn, err := net.Dial("unix", path)
 	if err != nil {
 		t.Fatal(err)

@@ -34,7 +34,7 @@ func (s *Server) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	done := make(chan struct{})
 	defer close(done)
 	go ping(conn, done)
-	endpoint.serveStream(webSocket{conn})
+	endpoint.serveStream(webSocket{conn}, &s.requests)
 }
 
 func (s *Server) checkOrigin(r *http.Request) bool {
