@@ -139,14 +139,18 @@ type served struct {
 }
 
 func init() {
-	private.OpenURLsWith = func(t *testing.T, x *private.Node, client *geth.Client, box *outbox.Outbox) func(string) private.Port {
+	private.OpenURLsWith = func(t *testing.T, x *private.Node, client *geth.Client, box *outbox.Outbox, sends bool) func(string) private.Port {
 		table := methods.NewTable(client, true)
 		box.Register(table)
 		api, err := privateapi.New(x, client, box, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		api.Patience = 0
+		if api.Patience = 0; sends {
+			isCaughtUp := func() bool { return true }
+			t.Cleanup(box.Start(t.Context(), isCaughtUp))
+			t.Cleanup(api.StartQueue(isCaughtUp))
+		}
 		api.Register(table)
 		s := served{private.Scene{}, api, func(path string) *methods.Table { return privateapi.TableAt(path, table, api) }}
 		return func(path string) private.Port {

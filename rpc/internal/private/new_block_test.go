@@ -156,6 +156,7 @@ func TestTransactionThatDidNotRunIsNotIncluded(t *testing.T) {
 	}, "eth_getTransactionByHash", marker.Signed.Hash().Hex())
 	c.wantValue(contract, 0, 0, a)
 	var later gjson.Result
+	port = OpenURLsWith(t, a, o.client, o.open(), true)(g.Path())
 	c.until("the transaction is dropped", func() bool {
 		later = port("quorumkit_transactionStatus", params)
 		return later.Get("result.state").Str == "dropped"

@@ -2,6 +2,7 @@ package private
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -27,10 +28,11 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// OpenURLsWith is OpenURLs with an outbox of the test's. It is set by gate_test.go.
-var OpenURLsWith func(t *testing.T, x *Node, client *geth.Client, box *outbox.Outbox) func(path string) Port
+// OpenURLsWith is OpenURLs with an outbox of the test's. If sends is set, it starts the outbox and the queue. It is set by
+// gate_test.go.
+var OpenURLsWith func(t *testing.T, x *Node, client *geth.Client, box *outbox.Outbox, sends bool) func(path string) Port
 
-// lastingOutbox is an outbox that outlasts restarts.
+// lastingOutbox is an outbox that outlasts restarts. Its markers have the records of the releases before the queue.
 type lastingOutbox struct {
 	*consortium
 	client    *geth.Client
@@ -64,7 +66,7 @@ func (o lastingOutbox) send(drafts ...*outbox.Draft) {
 }
 
 func (o lastingOutbox) ports(x *Node) func(string) Port {
-	return OpenURLsWith(o.T, x, o.client, o.open())
+	return OpenURLsWith(o.T, x, o.client, o.open(), false)
 }
 
 // rivalOf returns a transfer of the account 2 that replaces its transaction with a nonce.
@@ -214,6 +216,28 @@ func (c *consortium) replaceFirstMarker(sent *outbox.Outbox) {
 	}
 }
 
+// sendAt sends signed transactions to a private URL, which must accept them.
+func (c *consortium) sendAt(port Port, raws ...[]byte) {
+	c.Helper()
+	for _, raw := range raws {
+		answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw)))
+		if answer.Get("result").Str != crypto.Keccak256Hash(raw).Hex() {
+			c.Fatal(answer.Raw)
+		}
+	}
+}
+
+// mineUntilSettled makes blocks until a transaction is included or dropped, and returns its state.
+func (c *consortium) mineUntilSettled(port Port, hash common.Hash) (status gjson.Result) {
+	c.Helper()
+	c.until("the transaction is included or dropped", func() bool {
+		c.commit(c.all()...)
+		status = port("quorumkit_transactionStatus", fmt.Sprintf(`["%v"]`, hash)).Get("result")
+		return status.Get("state").Str == "included" || status.Get("state").Str == "dropped"
+	})
+	return status
+}
+
 // boxWithNode2 returns a contract of A and B, and their group. A has the URL /private/node2 for it.
 func boxWithNode2(t *testing.T) (*consortium, common.Address, *statedb.Group) {
 	c, a := tagsOnlyPair(t)
@@ -223,24 +247,25 @@ func boxWithNode2(t *testing.T) (*consortium, common.Address, *statedb.Group) {
 	return c, contract, c.groupAt(a, ab)
 }
 
-// A's marker is dropped, the application retries at B, and the transaction runs there. A lacks B's payload, and has not restarted.
+// The application replaces a transaction at A, but also sends it at B, where it runs. A lacks B's payload, and has not restarted.
 func TestPausedGroupsURLDoesNotCallARetriedTransactionDropped(t *testing.T) {
 	t.Parallel()
 	c, contract, g := boxWithNode2(t)
 	a, b := c.nodes["A"], c.nodes["B"]
-	raw, hash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	first, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 3))
+	raw, hash := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(0, 4))
+	successor, _ := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(0, 5))
 	client, sent := c.signingOutbox()
-	urls := OpenURLsWith(t, a, client, sent)
+	urls := OpenURLsWith(t, a, client, sent, true)
 	port, params := urls("/private/node2"), fmt.Sprintf(`["%v"]`, hash)
-	if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))); answer.Get("result").Str != hash.Hex() {
-		t.Fatal("the scene is wrong:", answer.Raw)
-	}
-	c.replaceFirstMarker(sent)
-	c.commit(c.all()...)
+	c.sendAt(port, raw, successor)
 	if state := port("quorumkit_transactionStatus", params); state.Get("result.state").Str != "dropped" {
 		t.Fatal("the scene is wrong:", state.Raw)
 	}
-	c.withholding("B", []string{"A"}, func() { c.relay(b, raw, ab) })
+	c.withholding("B", []string{"A"}, func() {
+		c.relay(b, first, ab)
+		c.relay(b, raw, ab)
+	})
 	c.commit(c.all()...)
 	if atB := c.receiptText("B", g.Path(), hash); !strings.HasPrefix(atB, "0x1 ") || len(a.CurrentHolds()) != 1 {
 		t.Fatal("the scene is wrong:", atB, a.Status().Held)
@@ -282,47 +307,62 @@ func TestStrangerHoldsNoStateOfAnotherGroupsTransaction(t *testing.T) {
 	}
 }
 
-// An application sends two transactions at A. The first marker is dropped, so the second runs with a wrong nonce. The application
-// sends both again at B, where they succeed. A lacks B's payloads.
-func TestMarkerThatDidNothingIsDoubtedInAPause(t *testing.T) {
+// An application sends two transactions at A. The first marker is dropped, so the second does nothing.
+func TestTransactionsGetNewMarkersIfTheirsDoNothing(t *testing.T) {
 	t.Parallel()
 	c, contract, g := boxWithNode2(t)
-	a, b := c.nodes["A"], c.nodes["B"]
-	first, firstHash := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
-	second, hash := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(0, 5))
+	first, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	second, hash := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(1, 5))
 	client, sent := c.signingOutbox()
-	defer sent.Start(t.Context(), func() bool { return false })()
-	urls := OpenURLsWith(t, a, client, sent)
-	port, params := urls("/private/node2"), fmt.Sprintf(`["%v"]`, hash)
-	for _, raw := range [][]byte{first, second} {
-		if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))); answer.Get("error").Exists() {
-			t.Fatal("the scene is wrong:", answer.Raw)
-		}
-	}
+	port := OpenURLsWith(t, c.nodes["A"], client, sent, true)("/private/node2")
+	c.sendAt(port, first, second)
 	c.replaceFirstMarker(sent)
-	c.commit(c.all()...)
-	state := port("quorumkit_transactionStatus", params)
-	if !strings.Contains(state.Get("result.reason").Str, "its nonce is not used") {
-		t.Fatal("the scene is wrong:", state.Raw)
+	if status := c.mineUntilSettled(port, hash); status.Get("state").Str != "included" {
+		t.Fatal(status)
 	}
-	c.until("the marker has left the outbox", func() bool {
-		c.commit(c.all()...)
-		return !sent.Has(common.HexToHash(state.Get("result.hash").Str))
-	})
-	c.withholding("B", []string{"A"}, func() {
-		for _, raw := range [][]byte{first, second} {
-			c.relay(b, raw, ab)
+	c.wantValue(contract, 0, 4, c.all()...)
+	c.wantValue(contract, 1, 5, c.all()...)
+}
+
+// A transaction waits at A for an earlier nonce while the parties change. That nonce then comes through B.
+func TestWaitingTransactionFollowsItsGroupUnlessItsURLNamesTheParties(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		path          string
+		after         []string
+		state, reason string
+	}{
+		"the group's URL": {"", abd, "included", ""},
+		"a fixed URL":     {"/private/node2", abd, "dropped", "which its URL does not name"},
+		"A has left":      {"", []string{"B"}, "dropped", "none of this node's groups has its chain id"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newConsortium(newNetwork(t, abd...).upgrade(), 0)
+			c.awaitTagsOnly(c.all()...)
+			c.edit("B", func(m *fakeManager) { m.name = "node2" }, c.all()...)
+			_, contract := c.private(c.nodes["A"], 0, nil, box, "B")
 			c.commit(c.all()...)
-		}
-	})
-	if atB := c.receiptText("B", g.Path(), hash); !strings.HasPrefix(atB, "0x1 ") || len(a.CurrentHolds()) != 1 {
-		t.Fatal("the scene is wrong:", atB, a.Status().Held)
-	}
-	if now := urls("/")("quorumkit_transactionStatus", fmt.Sprintf(`["%v"]`, firstHash)); now.Get("error.data.reason").Str != "held" {
-		t.Fatal("the scene is wrong:", now.Raw)
-	}
-	if now := urls("/")("quorumkit_transactionStatus", params); now.Get("result.state").Str == "dropped" {
-		t.Error("B has status 1, the group is paused, and A's plain URL says", now.Get("result").Raw)
+			g, request := c.groupAt(c.nodes["A"], ab), adding("D", contract)
+			first, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+			second, hash := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(0, 5))
+			client, sent := c.signingOutbox()
+			urls := OpenURLsWith(t, c.nodes["A"], client, sent, true)
+			c.sendAt(urls(cmp.Or(tc.path, g.Path())), second)
+			if len(tc.after) == 1 {
+				request = removing("A", contract)
+			}
+			c.change(c.nodes, "B", request)
+			c.relay(c.nodes["B"], first, tc.after)
+
+			status := c.mineUntilSettled(urls("/"), hash)
+			if status.Get("state").Str != tc.state || !strings.Contains(status.Get("reason").Str, tc.reason) {
+				t.Fatal(status)
+			}
+			for _, party := range tc.after {
+				c.wantValue(contract, 0, map[string]uint64{"included": 5, "dropped": 4}[tc.state], c.nodes[party])
+			}
+		})
 	}
 }
 
@@ -336,12 +376,9 @@ func TestSyncCallsNoTransactionDroppedInAPause(t *testing.T) {
 	second, hash := c.signWith(g.ChainID, g.FirstNonce+1, &contract, write(0, 5))
 	client, sent := c.signingOutbox()
 	sent.MaxSyncTimeout = 5 * time.Second
-	defer sent.Start(t.Context(), func() bool { return false })()
-	urls := OpenURLsWith(t, a, client, sent)
+	urls := OpenURLsWith(t, a, client, sent, false) // or A would send the first one again before that block
 	port, params := urls("/private/node2"), fmt.Sprintf(`["%v"]`, hash)
-	if answer := port("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(first))); answer.Get("error").Exists() {
-		t.Fatal("the scene is wrong:", answer.Raw)
-	}
+	c.sendAt(port, first)
 	answer, other := make(chan gjson.Result, 1), urls("/private/node2")
 	go func() {
 		answer <- other("eth_sendRawTransactionSync", fmt.Sprintf(`["%v",2000]`, hexutil.Bytes(second)))
@@ -350,7 +387,7 @@ func TestSyncCallsNoTransactionDroppedInAPause(t *testing.T) {
 	c.until("the second marker is pending", func() bool {
 		state := port("quorumkit_transactionStatus", params)
 		marker = common.HexToHash(state.Get("result.hash").Str)
-		return state.Get("result.state").Str == "pending"
+		return state.Get("result.state").Str == "pending" && marker != hash
 	})
 	c.replaceFirstMarker(sent)
 	c.withholding("B", []string{"A"}, func() {

@@ -192,7 +192,7 @@ func (c courier) check(ctx context.Context, tx queue.Tx, args *txArgs, mayWait b
 	if err := c.outbox.CheckRole(ctx, tx.From, permissions.Call{To: args.To}); err != nil {
 		return queue.Never{Cause: err}
 	}
-	if err := c.prepare(ctx, args); err != nil {
+	if err := c.prepareForKeys(ctx, args); err != nil {
 		return err
 	}
 	if !tx.MayDecide && c.DecidesOnParties(&args.Transaction) { // its recipient may have become a proposal while it waited

@@ -52,6 +52,11 @@ func (api *API) prepare(ctx context.Context, args *txArgs) error {
 	if err := api.resolveNames(ctx, args.parties); err != nil {
 		return err
 	}
+	return api.prepareForKeys(ctx, args)
+}
+
+// prepareForKeys is prepare for parties that are keys already.
+func (api *API) prepareForKeys(ctx context.Context, args *txArgs) error {
 	args.Mandatory = args.mandatory
 	if err := api.resolveTarget(ctx, args); err != nil {
 		return err

@@ -163,7 +163,7 @@ func (in *intake) addNext(ctx context.Context, r *queue.Request) error {
 func (in *intake) sendWithPublicNonce(ctx context.Context, tx queue.Tx) (err error) {
 	args := argsOfQueued(tx, in.parties)
 	args.nonce = (*hexutil.Uint64)(&tx.Nonce)
-	if err := in.api.prepare(ctx, args); err != nil {
+	if err := in.api.prepareForKeys(ctx, args); err != nil {
 		return err
 	}
 	args.Signed = tx.Raw
