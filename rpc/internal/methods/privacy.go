@@ -27,6 +27,11 @@ func refusePrivate(req *jsonrpc.Request, hasPrivate bool) error {
 		"nothing was sent: to publish the data to all members, leave %s out; %s", field, field, enablePrivacyHint)
 }
 
+// IsPrivate reports whether a request has private fields, or a method for private transactions.
+func IsPrivate(req *jsonrpc.Request) bool {
+	return req.PrivateField != "" || isPrivateMethod(req.Method)
+}
+
 // isPrivateMethod reports whether a method is one of GoQuorum's or Besu's methods for private transactions.
 func isPrivateMethod(method string) bool {
 	if method == "eth_sendTransactionAsync" || method == "eth_getQuorumPayload" {

@@ -114,6 +114,7 @@ var rows = map[string]row{
 // subscriptions use the cursor of the filters.
 var withoutResults = strings.Fields(`
 	eth_coinbase personal_unlockAccount eth_signTransaction personal_signTransaction eth_subscribe
+	txpool_content txpool_contentFrom txpool_inspect txpool_status eth_pendingTransactions
 	quorumkit_outbox eth_sendRawTransaction eth_sendRawTransactionSync eth_sendRawPrivateTransaction eth_sendTransactionAsync
 	eth_distributePrivateTransaction quorumkit_proposePartyChange quorumkit_votePartyChange quorumkit_voidPrivate
 	quorumExtension_extendContract quorumExtension_approveExtension quorumExtension_cancelExtension

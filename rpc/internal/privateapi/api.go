@@ -49,6 +49,7 @@ type API struct {
 	tables    *lru.Cache[string, *methods.Table]   // of private URLs, by path
 	senders   *lru.Cache[queue.Account, struct{}]  // accounts that have used private URLs lately; see forksChains
 	reverts   revertReasons
+	pending   pendingState
 	answering sync.Mutex    // is held until an answer to a notice counts, so that a correction is not taken for a repetition
 	async     chan struct{} // has an element for each asynchronous transaction under way
 }
@@ -68,6 +69,7 @@ func newAPI(x executor, guarded ledger.Guarded, client *geth.Client, box *outbox
 		tables:    lru.NewCache[string, *methods.Table](maxCachedURLs),
 		senders:   lru.NewCache[queue.Account, struct{}](cacheSize),
 		reverts:   revertReasons{blocks: lru.NewBasicLRU[common.Hash, func() map[common.Hash]hexutil.Bytes](maxTracedBlocks)},
+		pending:   pendingState{turn: make(chan struct{}, 1)},
 		async:     make(chan struct{}, maxAsync),
 	}
 	api.gate = ledger.NewGate(guarded, api.isSurelyPublic)

@@ -273,6 +273,10 @@ func (x *fakeExecutor) Call(_ context.Context, t *wire.Transaction, block uint64
 	return &x.result, nil
 }
 
+func (x *fakeExecutor) WithPending(context.Context, uint64, []*types.Transaction) (ledger.Readers, error) {
+	return x, nil
+}
+
 func (x *fakeExecutor) Receipt(common.Hash, uint64) (*wire.Receipt, error) { return x.receipt, nil }
 
 func (x *fakeExecutor) Results(block uint64) (statedb.Block, error) {

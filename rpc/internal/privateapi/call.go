@@ -139,7 +139,7 @@ func (api *API) hadPrivate(ctx context.Context, block *rpc.BlockNumberOrHash, al
 		if len(list) == 0 {
 			continue
 		}
-		view, err := api.enter(ctx, block, ledger.Scope{Addresses: list, ReadsState: true})
+		view, err := api.enterState(ctx, block, list...)
 		if err != nil {
 			return err
 		}
@@ -206,8 +206,10 @@ func (api *API) callResult(ctx context.Context, _ *jsonrpc.Request, args *txArgs
 // contract keeps a 64th of its gas from the contracts that it calls.
 func (api *API) gasEstimate(ctx context.Context, _ *jsonrpc.Request, args *txArgs, block *rpc.BlockNumberOrHash) (any, error) {
 	args.IsTrial = true
-	if err := api.resolveTarget(ctx, args); err != nil {
-		return nil, err
+	if args.To == nil || api.isPrivate(*args.To) || !api.hasPendingContract(ctx, block, *args.To) {
+		if err := api.resolveTarget(ctx, args); err != nil {
+			return nil, err
+		}
 	}
 	result, err := api.try(ctx, args, block)
 	if err != nil {
@@ -251,15 +253,15 @@ func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrH
 
 // callAt returns the call for the executor, and the view of its block.
 func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*wire.Transaction, *ledger.View, error) {
-	scope := ledger.Scope{ReadsState: true} // the executor judges the contracts that these call
+	var contracts []common.Address // the executor judges the contracts that these call
 	if args.To != nil && *args.To == multicall3 {
-		scope.Addresses = slices.DeleteFunc(addressesIn(args.Data), func(a common.Address) bool { return !api.isPrivate(a) })
+		contracts = slices.DeleteFunc(addressesIn(args.Data), func(a common.Address) bool { return !api.isPrivate(a) })
 	} else if args.To != nil && (api.isPrivate(*args.To) || !args.IsTrial) { // a contract that the node lacks would have other parties
-		scope.Addresses = []common.Address{*args.To}
+		contracts = []common.Address{*args.To}
 	}
-	view, err := api.enter(ctx, block, scope)
+	view, err := api.enterState(ctx, block, contracts...)
 	if err == ledger.ErrPublic {
-		view, err = api.enter(ctx, block, ledger.Scope{})
+		view, err = api.enterState(ctx, block)
 	}
 	if err != nil {
 		return nil, nil, err

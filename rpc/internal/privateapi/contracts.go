@@ -8,6 +8,7 @@ import (
 	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 )
 
 func (api *API) isPrivate(address common.Address) bool {
@@ -61,7 +62,7 @@ func (api *API) routeContract(address common.Address, block *rpc.BlockNumberOrHa
 				return nil, err
 			}
 		}
-		if _, err := api.enter(ctx, nil, addresses(address)); err != nil {
+		if _, err := api.enter(ctx, nil, addresses(address)); err != nil && (err != ledger.ErrPublic || !api.hasPendingContract(ctx, block, address)) {
 			return nil, passPublic(err)
 		}
 		return handler(ctx)

@@ -51,7 +51,7 @@ func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block 
 			return nonce, err
 		}
 	}
-	view, err := u.api.enter(ctx, &block, ledger.Scope{Addresses: []common.Address{account}, ReadsState: true})
+	view, err := u.api.enterState(ctx, &block, account)
 	if err != nil {
 		return 0, err
 	}

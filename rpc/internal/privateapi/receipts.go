@@ -108,7 +108,7 @@ func (api *API) privateReceipt(ctx context.Context, public json.RawMessage) (any
 // amendBlockReceipts amends eth_getBlockReceipts. The pending block has not run, so each of its markers would show a success.
 func (api *API) amendBlockReceipts(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
 	var block rpc.BlockNumberOrHash
-	if req.DecodeParams(&block) != nil || block.BlockNumber == nil || *block.BlockNumber != rpc.PendingBlockNumber {
+	if req.DecodeParams(&block) != nil || !isPending(&block) {
 		return amendResult(api.blockReceipts)(ctx, req, response, start)
 	}
 	for _, receipt := range gjson.GetBytes(response, "result").Array() {

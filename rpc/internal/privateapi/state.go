@@ -35,7 +35,7 @@ func (api *API) readState(read stateFunc) methods.Route {
 
 func (api *API) routeState(address common.Address, block *rpc.BlockNumberOrHash, read stateFunc) methods.Handler {
 	return api.routeContract(address, block, func(ctx context.Context) (any, error) {
-		view, err := api.enter(ctx, block, ledger.Scope{Addresses: []common.Address{address}, ReadsState: true})
+		view, err := api.enterState(ctx, block, address)
 		if err != nil {
 			return nil, passPublic(err)
 		}

@@ -82,6 +82,9 @@ func publicTable(root *methods.Table) *methods.Table {
 	table.Check = func(req *jsonrpc.Request) error { // it would not notice a call to a private contract, and publish its data
 		if mayPublish.MatchString(req.Method) {
 			return refuse("the URL %s only reads: send transactions to the node's plain URL", publicPath)
+		} else if methods.IsPrivate(req) {
+			return jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "the URL %s has the public chain alone: ask about private transactions at "+
+				"the node's plain URL", publicPath)
 		}
 		return nil
 	}
@@ -122,6 +125,7 @@ func (u *privateURL) table(root *methods.Table) *methods.Table {
 		"eth_getTransactionByHash":   {Amend: u.showPrivateCall},
 		"eth_call":                   {Route: u.read(u.api.callResult)},
 		"eth_estimateGas":            {Route: u.read(u.api.gasEstimate)},
+		"debug_traceCall":            {Route: u.read(u.api.callTrace)},
 		"eth_sendTransaction":        {Route: u.sendTransaction},
 		"eth_sendRawTransaction":     {Sends: u.sendRaw, Private: true},
 		"eth_sendRawTransactionSync": {Route: u.sendRawSync},
@@ -136,6 +140,10 @@ func (u *privateURL) table(root *methods.Table) *methods.Table {
 		}
 	}
 	u.registerView(table)
+	u.registerPool(table)
+	for _, name := range []string{"eth_call", "eth_estimateGas", "eth_createAccessList", "debug_traceCall"} {
+		table.Add(name, methods.Method{Route: u.checkChainID})
+	}
 	table.Check = func(req *jsonrpc.Request) error {
 		if _, isOwn := own[req.Method]; !isOwn && mayPublish.MatchString(req.Method) {
 			return jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "the method %s is not available at a private URL; nothing "+
@@ -179,15 +187,27 @@ func (u *privateURL) showChainID(ctx context.Context, req *jsonrpc.Request, resp
 
 // read returns the route of a method that runs a call as one of the URL's parties.
 func (u *privateURL) read(answer callFunc) methods.Route {
-	return func(req *jsonrpc.Request) (methods.Handler, error) {
-		removeChainID(req)
-		return u.api.routeCall(req, u, answer)
-	}
+	return func(req *jsonrpc.Request) (methods.Handler, error) { return u.api.routeCall(req, u, answer) }
 }
 
-// removeChainID removes the URL's chain id from a transaction, because geth would refuse it.
-func removeChainID(req *jsonrpc.Request) {
-	editFirstParam(req, func(fields map[string]json.RawMessage) { delete(fields, "chainId") })
+// checkChainID is a route that refuses a call for another chain. It removes the URL's own chain id, which geth would refuse.
+func (u *privateURL) checkChainID(req *jsonrpc.Request) (methods.Handler, error) {
+	var call struct{ ChainID *hexutil.Big }
+	if req.FirstParam().Get("chainId").Type == gjson.Null {
+		return nil, nil
+	} else if err := req.DecodeParams(&call); err != nil || call.ChainID == nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (any, error) {
+		chain, err := viewedChain(ctx)
+		if err != nil {
+			return nil, err
+		} else if given := call.ChainID.ToInt(); !given.IsUint64() || given.Uint64() != chain.ID {
+			return nil, fmt.Errorf("chainId does not match node's (have=%v, want=%v)", given, chain.ID) // geth's text
+		}
+		editFirstParam(req, func(fields map[string]json.RawMessage) { delete(fields, "chainId") })
+		return nil, methods.ErrPass
+	}, nil
 }
 
 // sendTransaction answers eth_sendTransaction. The transaction may have private fields if they name the URL's parties.

@@ -160,18 +160,23 @@ func (u *privateURL) ownPayload(ctx context.Context, marker json.RawMessage) (*w
 	if payload == nil || err != nil {
 		return nil, err
 	}
+	if isOwn, err := u.isOwn(ctx, payload, marker); !isOwn {
+		return nil, err
+	}
+	return payload, nil
+}
+
+func (u *privateURL) isOwn(ctx context.Context, payload *wire.Transaction, marker json.RawMessage) (bool, error) {
 	before := u.api.Block()
 	if block, isInBlock := geth.ParseBlockNumber(gjson.GetBytes(marker, "blockNumber").Str); isInBlock {
 		before = min(before, block-1)
 	}
 	g, err := u.api.GroupOf(payload.Parties, before)
 	if err != nil {
-		return nil, err
+		return false, err
 	}
-	if chain, err := viewedChain(ctx); err != nil || g.ChainID.Uint64() != chain.ID {
-		return nil, err
-	}
-	return payload, nil
+	chain, err := viewedChain(ctx)
+	return err == nil && g.ChainID.Uint64() == chain.ID, err
 }
 
 // withCall returns a marker with the sender, recipient, gas and data of its private transaction.

@@ -59,13 +59,12 @@ func amendResult(
 // showBlock returns a block or header as the request's URL shows it, or nil if geth's is right.
 func (api *API) showBlock(ctx context.Context, block gjson.Result) (any, error) {
 	number, isNumber := geth.ParseBlockNumber(block.Get("number").Str)
-	if !isNumber || block.Get("hash").Str == "" { // the pending block has not run
-		return nil, nil
-	}
-	if u := urlOf(ctx); u != nil {
+	switch u, isPending := urlOf(ctx), !isNumber || block.Get("hash").Str == ""; {
+	case u != nil && isPending:
+		return u.showPendingBlock(ctx, block)
+	case u != nil:
 		return u.showBlock(ctx, number, block)
-	}
-	if block.Get("gasUsed").Str == "0x0" {
+	case isPending || block.Get("gasUsed").Str == "0x0":
 		return nil, nil
 	}
 	// Public blocks must not depend on the executor, so only its next block is worth waiting for.

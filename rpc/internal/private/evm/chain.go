@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math/big"
 	"sync/atomic"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -80,17 +82,32 @@ func (c *Chain) Simulate(ctx context.Context, state *statedb.State, t *wire.Tran
 		return nil, nil, err
 	}
 	machine.Tracer = tracer
-	if c.IdleTime != nil && !t.AtBlockTime {
-		// A fork begins only with a block.
-		if now, ok := c.IdleTime(); ok && machine.Config.LatestFork(now) == machine.Config.LatestFork(machine.header.Time) {
-			present := *machine.header
-			present.Time = now
-			machine.header = &present
+	if t.IsPending {
+		machine.advance()
+	} else if c.IdleTime != nil && !t.AtBlockTime {
+		if now, ok := c.IdleTime(); ok {
+			machine.setTime(now)
 		}
 	}
 	limited := *t
 	limited.Gas = min(t.Gas, wire.MaxGas(machine.Rules()))
 	return machine.Run(ctx, state, &limited, common.Hash{}, 0)
+}
+
+// setTime gives the machine a copy of its header with another time. A fork begins only with a real block.
+func (m *Machine) setTime(now uint64) {
+	present := *m.header
+	if m.Config.LatestFork(now) == m.Config.LatestFork(present.Time) {
+		present.Time = now
+	}
+	m.header = &present
+}
+
+// advance moves the machine into the next block, at the present time. It keeps the public state of its own block.
+func (m *Machine) advance() {
+	parent := m.header
+	m.setTime(max(parent.Time+1, uint64(time.Now().Unix())))
+	m.header.Number, m.header.ParentHash = new(big.Int).Add(parent.Number, common.Big1), parent.Hash()
 }
 
 // Fatal is an error that a retry cannot fix.

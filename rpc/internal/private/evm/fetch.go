@@ -68,6 +68,24 @@ func (c *Chain) Fetch(ctx context.Context, numbers []uint64) ([]*statedb.Fetched
 	return blocks, c.addPayloads(ctx, candidates)
 }
 
+// Pending returns a block with some markers that follows another, and its machine. It leaves out the records of decisions.
+func (c *Chain) Pending(ctx context.Context, parent uint64, markers []*types.Transaction) (*statedb.Fetched, *Machine, error) {
+	machine, err := c.MachineAt(ctx, parent)
+	if err != nil {
+		return nil, nil, err
+	}
+	machine.advance()
+	b := &statedb.Fetched{Header: machine.header}
+	for index, tx := range markers {
+		if len(tx.Data()) != tm.HashBytes {
+			continue
+		} else if err := c.add(ctx, &statedb.Candidate{Block: b, Index: index, At: wire.PositionOf(parent+1, index), Tx: tx}); err != nil {
+			return nil, nil, err
+		}
+	}
+	return b, machine, c.addPayloads(ctx, b.Candidates)
+}
+
 // add adds a transaction to its block if it may be a marker, or may have a decision of this node's; see Executor.admit.
 func (c *Chain) add(ctx context.Context, each *statedb.Candidate) (err error) {
 	b, data := each.Block, each.Tx.Data()

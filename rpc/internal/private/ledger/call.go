@@ -30,12 +30,13 @@ func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint6
 		return &wire.Result{GasUsed: params.TxGas}, nil
 	}
 	began := r.presentWaits()
-	state, done, err := r.At(block)
+	state, done, err := r.stateAt(block)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
 	call := *t
+	call.IsPending = r.pending != nil
 	call.Version, call.Parties = wire.Version3, wire.Union(t.Parties) // a call changes nothing, so it may read groups that are not final
 	if call.To != nil {
 		contract, err := state.Account(*call.To)
@@ -99,7 +100,7 @@ func (r *Reader) judgeReads(g *evm.Overlay, block uint64, began waits) error {
 			return doubt
 		case contract != nil && began.holds[contract.Parties].Covers(block):
 			return r.agreement.ErrHeld(began.holds[contract.Parties])
-		case contract != nil:
+		case contract != nil && (!t.IsPending || r.IsPrivate(address)): // the gate knows no contract before its block
 			used = append(used, address)
 		}
 	}

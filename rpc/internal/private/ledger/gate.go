@@ -87,6 +87,7 @@ type Readers interface {
 	Call(ctx context.Context, t *wire.Transaction, block uint64) (*wire.Result, error)
 	TraceCall(ctx context.Context, t *wire.Transaction, block uint64, tracer *tracing.Hooks) (*wire.Result, error)
 	Trace(ctx context.Context, block uint64, tracers map[common.Hash]*tracing.Hooks) error
+	WithPending(ctx context.Context, block uint64, markers []*types.Transaction) (Readers, error)
 }
 
 // Guarded is the part of a [Node] that a gate guards.

@@ -18,15 +18,16 @@ type Reader struct {
 	agreement *Agreement
 
 	origins *lru.Cache[uint64, common.Hash] // by chain id
+	pending *statedb.Results                // see WithPending
 }
 
 func NewReader(x *Executor) *Reader {
-	return &Reader{x.Ledger, x.Chain, x.Manager, x.Agreement, lru.NewCache[uint64, common.Hash](statedb.MaxCachedGroups)}
+	return &Reader{x.Ledger, x.Chain, x.Manager, x.Agreement, lru.NewCache[uint64, common.Hash](statedb.MaxCachedGroups), nil}
 }
 
 // readState reads from the state after a block.
 func readState[T any](r *Reader, block uint64, read func(*statedb.State) (T, error)) (value T, err error) {
-	state, done, err := r.At(block)
+	state, done, err := r.stateAt(block)
 	if err != nil {
 		return value, err
 	}

@@ -2,6 +2,7 @@ package statedb
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -28,6 +29,13 @@ func NewState(from pebble.Reader, block uint64) *State {
 		From: from, Block: block,
 		Changes: map[string][]byte{}, Codes: map[common.Hash][]byte{}, groups: map[common.Hash][]string{},
 	}
+}
+
+// AddChanges adds the changes of another state of the same block.
+func (s *State) AddChanges(other *State) {
+	maps.Copy(s.Changes, other.Changes)
+	maps.Copy(s.Codes, other.Codes)
+	maps.Copy(s.groups, other.groups)
 }
 
 func (s *State) Read(key []byte) ([]byte, error) {

@@ -42,6 +42,7 @@ type Transaction struct {
 
 	Overrides   Overrides // of a call
 	IsTrial     bool      // the call only estimates what a transaction would do
+	IsPending   bool      // the call runs in the next block
 	AtBlockTime bool      // a call that names its block runs at that block's time, even while the chain makes no blocks
 }
 
