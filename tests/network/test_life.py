@@ -88,3 +88,16 @@ def test_members_upgrade_from_the_first_release_with_tags_while_another_joins(tm
     early = "upgrade:bank go_away:insurer come_back:insurer join:member5"
     late = "upgrade:insurer upgrade:carrier upgrade:auditor go_away:bank come_back:bank restore:carrier:0"
     live(tmp_path, f"{early} {late}", FIRST_WITH_TAGS)
+
+
+@pytest.mark.slow
+def test_every_hash_runs_once_while_writers_never_pause(tmp_path):
+    changes = "change_writers_group:remove:auditor change_writers_group:add:auditor"
+    rotations = "rotate:insurer:tm rotate:bank:tm rotate:bank:account"
+    live(tmp_path, f"write:bank restart:bank kill:bank {changes} {rotations} kill:insurer count_writes")
+
+
+@pytest.mark.slow
+def test_members_upgrade_while_writers_never_pause(tmp_path):
+    upgrades = " ".join(f"upgrade:{name}" for name in NAMES)
+    live(tmp_path, f"write:insurer {upgrades} count_writes", PREVIOUS)

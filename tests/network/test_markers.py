@@ -1,6 +1,5 @@
 """Sending on `bft`: the account that signs markers, prices, replacements, and the documented methods."""
 
-import contextlib
 import json
 import re
 from pathlib import Path
@@ -9,7 +8,7 @@ import pytest
 
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
-from support.networks import brought_up, eventually
+from support.networks import brought_up, eventually, without_blocks
 from support.private_client import GAS, STORAGE, Client, clients_of
 
 pytestmark = pytest.mark.network
@@ -49,15 +48,6 @@ def marker_sender(node, sent):
     return node("quorumkit_transactionStatus", sent)["from"]
 
 
-@contextlib.contextmanager
-def without_blocks(network):
-    network.on_node("node stop", "node1", "--yes")
-    try:
-        yield
-    finally:
-        network.on_node("node start", "node1")
-
-
 def test_markers_leave_the_nonces_of_the_nodes_account_to_applications(node, private):
     account, nonce, key = node("quorumkit_markerAccount")["address"], node.nonce(), AccountKey.fresh()
 
@@ -94,7 +84,7 @@ def test_account_without_ether_cancels_a_pending_transaction_on_all_nodes(networ
             send(client, key, nonce=nonce)
         cancelling = wait_for_peer(second)
         assert peer("eth_getTransactionByHash", replaced) is None
-        assert client("quorumkit_transactionStatus", first)["state"] == "dropped"
+        assert client("quorumkit_transactionStatus", first)["replacedBy"] == second
         assert client.nonce(key.account) == nonce + 2
         # CometBFT's mempools may still have the first one ahead of its cancellation, and a proposer may take what it
         # gets first. A restart empties them, so only a node that has kept the cancelled transaction could offer it.

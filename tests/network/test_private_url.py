@@ -15,18 +15,18 @@ import pytest
 from quorumkit import open_network
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, contract_address, sign
-from support.networks import TIMEOUT, brought_up, eventually
+from quorumkit.ethereum.contracts import token_contract
+from support import counter
+from support.networks import TIMEOUT, brought_up, eventually, without_blocks
 from support.private_client import GAS, STORAGE, Client, clients_of, keys_of
 from support.tools import NPM, install_or_skip
 
 pytestmark = pytest.mark.network
 
 DATA = Path(__file__).parents[1] / "data"
-COUNTER = json.loads((DATA / "Counter.json").read_text())
+COUNTER = counter.ARTIFACT
 PROXY = "0x3d602d80600a3d3981f3363d3d373d3d3d363d73ADDRESS5af43d82803e903d91602b57fd5bf3"
 """Creation code of an EIP-1167 proxy."""
-ADD = "0x1003e2d2"
-"""Selector of Counter's add(uint256)."""
 MARKER = f"0x{0x7A:040x}"
 
 INSTALL = {
@@ -140,6 +140,36 @@ def test_tool_deploys_and_calls_a_private_proxy(network, nodes, install, tool, s
     assert_only_markers_since(first_block, nodes[0])
 
 
+@pytest.mark.parametrize(("library", "count"), [("ethers", 100), pytest.param("viem", 600, marks=pytest.mark.slow)])
+def test_library_sends_many_calls_at_once(private, install, library, count):
+    path, contract = install(library), counter.deploy(private)
+    shutil.copy(DATA / "private_url/at_once.mjs", path)
+    call = {"ABI": json.dumps(COUNTER["abi"]), "CONTRACT": contract, "KEY": f"0x{AccountKey.fresh().secret.hex()}"}
+
+    hashes = json.loads(run_in(path, "node", "at_once.mjs", LIBRARY=library, COUNT=str(count), URL=private.url, **call))
+
+    assert [private.receipt(each)["status"] for each in hashes] == ["0x1"] * count
+    assert counter.total(private, contract) == count
+
+
+@pytest.mark.slow
+def test_cast_builds_on_a_pending_transaction_and_replays_it(network, nodes, install):
+    group = Client(f"{nodes[1].url}/private/node1,node3")
+    owner, payee = AccountKey.fresh(), AccountKey.fresh()
+    token = group.receipt(group.send(data=token_contract([owner.address]), gas=hex(2_000_000)))["contractAddress"]
+    cast = partial(run_in, install("foundry"), "cast", ETH_RPC_URL=group.url)
+
+    def pay(key, to):
+        return cast("send", "--async", "--private-key", key.secret.hex(), token, "transfer(address,uint256)", to, "5")
+
+    group.receipt(pay(owner, owner.account).strip())  # geth takes one transaction at a time from a new marker account
+    with without_blocks(network):
+        nodes[1].send(to=payee.account)  # a public transaction comes first in the block
+        sent = [pay(owner, payee.account).strip(), pay(payee, owner.account).strip()]
+    assert [group.receipt(each)["status"] for each in sent] == ["0x1", "0x1"]
+    assert "successfully executed" in cast("run", "--quick", sent[0], FOUNDRY_OFFLINE="true")
+
+
 @pytest.fixture
 def forge(install):
     """Runs forge in a project with the contract Counter and a script that deploys it."""
@@ -164,7 +194,7 @@ def test_forge_deploys_a_private_contract(nodes, private, forge, command, signer
         contract = json.loads(forge("script", "Deploy.sol", *options).splitlines()[0])["returns"]["counter"]["value"]
     else:
         contract = json.loads(forge("create", "Counter.sol:Counter", *options))["deployedTo"]
-        private.receipt(private.send(to=contract, data=f"{ADD}{7:064x}"))
+        private.receipt(private.send(to=contract, data=counter.add(7)))
 
     assert_only_parties_have(contract, nodes)
     assert_only_markers_since(first_block, nodes[0])

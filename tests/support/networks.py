@@ -198,6 +198,16 @@ def brought_up(path: Path, *arguments: str) -> Iterator[RunningNetwork]:
         destroy(path)
 
 
+@contextlib.contextmanager
+def without_blocks(network: RunningNetwork) -> Iterator[None]:
+    """Stops node1, which must be the only validator, during the block."""
+    network.on_node("node stop", "node1", "--yes")
+    try:
+        yield
+    finally:
+        network.on_node("node start", "node1")
+
+
 def clients_below(path: Path) -> Iterator[psutil.Process]:
     """Every process whose working directory is a node's of that network."""
     nodes = (path / "nodes").resolve()

@@ -13,11 +13,13 @@ from quorumkit import __version__
 from quorumkit.engines.bft.install import COMET
 from quorumkit.engines.bft.versions.switch import SETTLING
 from quorumkit.errors import RpcError
+from quorumkit.model.node_record import read_record
 from support import cells
 from support.key_services import program_service
 from support.life import checks
 from support.life.model import Contract, Model
 from support.life.operators import INCOMPLETE, Operator, answer_votes, pass_on_request, together
+from support.life.writers import Writer
 from support.members import NAMES, edit_spec, link_of
 from support.networks import destroy, eventually, kill_all
 
@@ -33,7 +35,7 @@ class Life:
         self.folder, self.model, self.script = folder, Model(), []
         self._release, self._operators, self._random = release, {}, Random(0)
         self._subnet, self._hosts = f"127.{100 + os.getpid() % 100}.{os.getpid() // 100 % 250}", 30
-        self._kills_command = False
+        self._kills_command, self._writers = False, []
 
     def found(self):
         """Starts four validators, each with a backup from its first minute."""
@@ -76,6 +78,8 @@ class Life:
         for contract in model.contracts:
             checks.check_private_contract(model, contract, running, self._random)
         checks.check_receipts(model, running)
+        for writer in self._writers:
+            writer.check_progress()
         checks.check_rules(model, running, self._any(model.running))
         for name in model.expelled & self._operators.keys():
             self._check_gets_nothing(self._operators[name], block)
@@ -87,8 +91,32 @@ class Life:
             assert int(operator.ask("eth_blockNumber"), 16) < block, f"the expelled {operator.name} gets blocks"
 
     def end(self):
+        for writer in self._writers:
+            writer.stop()
         for operator in self._operators.values():
             destroy(operator.network.path)
+
+    # Applications.
+
+    def write(self, name):
+        """Starts writers at a member's plain URL, and at the URL of a group of all members."""
+        operator, self._writing_member = self._operators[name], name
+        url = read_record(operator.node).endpoints.rpc_url
+        group = operator.ask("quorumkit_privateGroup", sorted(self.model.members - {name}))["path"]
+        self._writers = [Writer(url + path, counts_nonces=counts) for path in ("", group) for counts in (False, True)]
+        for writer in self._writers:
+            writer.start()
+
+    def change_writers_group(self, verb, name):
+        """Adds or removes a party. The group keeps its chain id even if other contracts have the new parties."""
+        contracts = " ".join(each.contract for each in self._writers[2:])
+        self._decide(self._operators[self._writing_member], f"private {verb}-party {name} {contracts} --keep-chain-id")
+
+    def count_writes(self):
+        for writer in self._writers:
+            writer.stop()
+        while self._writers:
+            self._writers.pop().check_receipts()
 
     # Members and validators.
 
@@ -220,6 +248,9 @@ class Life:
         operator.host = self._new_host()
         edit_spec(operator.network, "member", host=operator.host)
         self._start(operator)
+
+    def restart(self, name):
+        self._run(self._operators[name], f"node restart {name}")
 
     def kill(self, name):
         kill_all(self._operators[name].network.path)
