@@ -58,7 +58,7 @@ func decodeTxArgs(req *jsonrpc.Request) (*txArgs, error) {
 	case len(tx.AuthorizationList) > 0:
 		return nil, refuse("a private transaction cannot have authorizations (EIP-7702)")
 	case args.To == nil && len(args.Data) == 0:
-		return nil, refuse("contract creation without any data provided")
+		return nil, asPoolError(refuse("contract creation without any data provided"))
 	}
 	return args, nil
 }
@@ -112,4 +112,13 @@ func notSent(err error) error {
 func isRefusal(err error) bool {
 	var found *jsonrpc.Error
 	return errors.As(err, &found) && found.Code == jsonrpc.CodeInvalidParams
+}
+
+// asPoolError gives a refusal the code that geth has for all that is wrong with a transaction. Libraries look for its texts only
+// under that code.
+func asPoolError(err error) error {
+	if isRefusal(err) {
+		return errors.New(err.Error())
+	}
+	return err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -211,8 +212,13 @@ func (api *API) gasEstimate(ctx context.Context, _ *jsonrpc.Request, args *txArg
 			return nil, err
 		}
 	}
+	if args.Gas < params.TxGas { // as in geth, such a limit counts as none
+		args.Gas = wire.MaxAmsterdamGas
+	}
 	result, err := api.try(ctx, args, block)
-	if err != nil {
+	if errors.Is(err, vm.ErrOutOfGas) && args.Gas < wire.MaxAmsterdamGas {
+		return nil, fmt.Errorf("gas required exceeds allowance (%d)", args.Gas) // geth's text
+	} else if err != nil {
 		return nil, err
 	}
 	// A transaction with v 37 or 38 is its own marker, so its gas must also pay for a payload's hash.

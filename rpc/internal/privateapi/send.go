@@ -3,6 +3,7 @@ package privateapi
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"math"
 	"math/big"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"quorumkit.invalid/rpc/internal/permissions"
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/queue"
 )
 
 const markerGas = 40_000 // a marker needs at most 23,560
@@ -79,7 +81,7 @@ func (api *API) prepareForKeys(ctx context.Context, args *txArgs) error {
 
 func (api *API) checkIntrinsicGas(args *txArgs, gas uint64) error {
 	if needed := api.intrinsicGas(args.To, args.Data); gas < needed {
-		return refuse("%v: gas %d, minimum needed %d", core.ErrIntrinsicGas, gas, needed)
+		return queue.Never{Cause: notSent(fmt.Errorf("%w: have %d, want %d", core.ErrIntrinsicGas, gas, needed))} // as in geth
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package privateapi
 import (
 	"cmp"
 	"context"
-	"errors"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -53,15 +52,6 @@ func decodeSigned(req *jsonrpc.Request) (*types.Transaction, error) {
 	}
 	tx, err := decodeRawTx(req)
 	return tx, asPoolError(err)
-}
-
-// asPoolError gives a refusal the code that geth has for all that is wrong with a transaction. Libraries look for its texts only
-// under that code.
-func asPoolError(err error) error {
-	if isRefusal(err) {
-		return errors.New(err.Error())
-	}
-	return err
 }
 
 // accept checks the transactions of some requests, and gives them to the queue.

@@ -26,6 +26,9 @@ const (
 // A showFunc returns an event as the request's URL shows it, or nil if geth's is right.
 type showFunc func(ctx context.Context, event gjson.Result) (any, error)
 
+// noEvent is the result of a showFunc for an event that the client has not asked for.
+type noEvent struct{}
+
 // subscribeShown answers eth_subscribe with geth's events as a function shows them.
 func (api *API) subscribeShown(req *jsonrpc.Request, show showFunc) methods.Handler {
 	return func(ctx context.Context) (any, error) {
@@ -90,7 +93,9 @@ func (api *API) streamShown(ctx context.Context, source *geth.Subscription, show
 			if err != nil {
 				return err
 			}
-			notify(shown)
+			if _, isLeftOut := shown.(noEvent); !isLeftOut {
+				notify(shown)
+			}
 		}
 	}
 }

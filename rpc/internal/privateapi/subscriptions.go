@@ -2,9 +2,13 @@ package privateapi
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/eth/filters"
+	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -19,9 +23,47 @@ func (api *API) subscribe(req *jsonrpc.Request) (methods.Handler, error) {
 	case "newHeads":
 		return api.subscribeShown(req, api.showBlock), nil
 	case "transactionReceipts":
-		return api.subscribeShown(req, api.showReceipts), nil
+		return api.subscribeReceipts(req), nil
 	}
 	return api.subscribeLogs(req)
+}
+
+// subscribeReceipts answers eth_subscribe for receipts. geth knows only the markers' hashes, so a private URL applies the filter
+// itself.
+func (api *API) subscribeReceipts(req *jsonrpc.Request) methods.Handler {
+	var query struct{ TransactionHashes []common.Hash }
+	req.DecodeParams(new(string), &query) // geth says what is wrong with it
+	return func(ctx context.Context) (any, error) {
+		if urlOf(ctx) == nil || len(query.TransactionHashes) == 0 {
+			return api.subscribeShown(req, api.showReceipts)(ctx)
+		}
+		checked, err := api.geth.Subscribe(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		checked.Close()
+		isWanted := func(receipt gjson.Result) bool {
+			return slices.Contains(query.TransactionHashes, common.HexToHash(receipt.Get("transactionHash").Str))
+		}
+		all, _ := jsonrpc.NewRequest("eth_subscribe", "transactionReceipts")
+		return api.subscribeShown(all, func(ctx context.Context, list gjson.Result) (any, error) {
+			shown, err := api.showReceipts(ctx, list)
+			if err != nil {
+				return nil, err
+			}
+			var wanted []json.RawMessage
+			public := list.Array()
+			for i, receipt := range gjson.ParseBytes(jsonrpc.Marshal(shown)).Array() {
+				if isWanted(receipt) || isWanted(public[i]) {
+					wanted = append(wanted, json.RawMessage(receipt.Raw))
+				}
+			}
+			if wanted == nil {
+				return noEvent{}, nil
+			}
+			return jsonrpc.List(wanted), nil
+		})(ctx)
+	}
 }
 
 // subscribeLogs answers eth_subscribe for logs. geth's own subscription would send only public logs.

@@ -190,16 +190,23 @@ func traceTimeout(config *tracers.TraceConfig) (time.Duration, error) {
 
 // callTrace answers debug_traceCall.
 func (api *API) callTrace(ctx context.Context, req *jsonrpc.Request, args *txArgs, block *rpc.BlockNumberOrHash) (any, error) {
-	var config tracers.TraceConfig
+	var config struct {
+		tracers.TraceConfig
+		TxIndex *hexutil.Uint
+	}
 	if err := req.DecodeParams(new(json.RawMessage), new(json.RawMessage), &config); err != nil {
 		return nil, err
+	} else if isPending(block) {
+		return nil, errors.New("tracing on top of pending is not supported") // geth's text
+	} else if config.TxIndex != nil {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "private calls can be traced only after a whole block: leave txIndex out")
 	}
 	call, view, err := api.callAt(ctx, args, block)
 	if err != nil {
 		return nil, err
 	}
 	var failure string
-	trace, err := api.trace(ctx, &config, new(tracers.Context), func(ctx context.Context, hooks *tracing.Hooks) error {
+	trace, err := api.trace(ctx, &config.TraceConfig, new(tracers.Context), func(ctx context.Context, hooks *tracing.Hooks) error {
 		result, err := view.TraceCall(ctx, call, view.Block, hooks)
 		if err == nil && result.Err != nil {
 			failure = result.Err.Error()

@@ -237,7 +237,7 @@ func (u *privateURL) sendTransaction(req *jsonrpc.Request) (methods.Handler, err
 			args.ChainID = g.chainID
 		}
 		if chain.ChainID != nil && chain.ChainID.ToInt().Cmp(g.chainID) != 0 {
-			return nil, g.wrongChain(chain.ChainID.ToInt())
+			return nil, asPoolError(g.wrongChain(chain.ChainID.ToInt()))
 		}
 		if err := u.api.resolveNames(ctx, args.parties); err != nil {
 			return nil, err

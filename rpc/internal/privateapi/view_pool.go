@@ -33,6 +33,19 @@ func (u *privateURL) registerPool(table *methods.Table) {
 		method.Private = true
 		table.Add(name, method)
 	}
+	for _, name := range []string{
+		"eth_getTransactionByBlockNumberAndIndex", "eth_getRawTransactionByBlockNumberAndIndex", "debug_traceBlockByNumber",
+	} {
+		table.Add(name, methods.Method{Route: refusePendingBlock})
+	}
+}
+
+func refusePendingBlock(req *jsonrpc.Request) (methods.Handler, error) {
+	if req.FirstParam().Str != "pending" {
+		return nil, nil
+	}
+	return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "at a private URL, %s does not take the pending block: eth_getBlockByNumber "+
+		"lists its transactions", req.Method)
 }
 
 // showPending returns a pending transaction, or its hash, as the URL shows it. It returns all else unchanged.
