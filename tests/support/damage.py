@@ -44,7 +44,7 @@ ALIKE = {
 
 TOGETHER = re.compile(
     r"\.state/(?!supervisor\.json)|LOCK|LOG|OPTIONS|\.bak|blobpool|geth/nodes|log-index|jwtsecret|addr|\.toml|role"
-    r"|(idle|sizes|probes|accounts|config/genesis|tm/members)\.json|outbox|sha256|caught-up"
+    r"|(idle|sizes|probes|accounts|config/genesis|tm/members)\.json|outbox|queue|sha256|caught-up"
     r"|(node\.json|genesis\.json|tm\.conf|tm\.pub|committed\.json|_state\.json|journal|/wal) \w+ running"
 )
 """Kinds that should need no remedy. If they do, they run again in halves."""
