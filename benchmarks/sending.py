@@ -34,7 +34,9 @@ _IN_BATCHES, _AT_ONCE = f"in batches of {_BATCH}", "in separate requests at once
 
 async def _await_receipt(rpc: HttpRpc, sent: str) -> None:
     async with asyncio.timeout(120):
-        while not await rpc.call("eth_getTransactionReceipt", sent):
+        while True:
+            if await rpc.call("eth_getTransactionReceipt", sent):
+                return
             await asyncio.sleep(0.05)
 
 

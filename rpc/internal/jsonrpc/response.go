@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"strings"
 
 	"github.com/tidwall/gjson"
@@ -39,6 +40,12 @@ func (e *Error) Error() string { return e.Message }
 // Errorf returns an [*Error] with a formatted message.
 func Errorf(code int, format string, args ...any) error {
 	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+// Crashed reports a panic, and returns the error for the client. As in geth, a panic in one request must not end the program.
+func Crashed(work string, reason any) error {
+	fmt.Printf("ERROR %s crashed: %v\n%s\n", work, reason, debug.Stack())
+	return Errorf(CodeInternal, "method handler crashed")
 }
 
 // Response encodes the response to r: err if it is not nil, and otherwise result. An error that is no [*Error] gets

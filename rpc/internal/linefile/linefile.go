@@ -43,7 +43,11 @@ func (f *File) Write(text []byte) (int, error) {
 func (f *File) Flush() error {
 	if f.buffer.Len() > 0 {
 		n, err := f.out.Write(f.buffer.Bytes())
-		f.size += n
+		if err == nil {
+			f.size += n
+		} else { // the lines that did fit must not count at the next start
+			f.out.Truncate(int64(f.size))
+		}
 		f.buffer.Reset()
 		f.setError(err)
 	}

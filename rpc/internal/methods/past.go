@@ -30,7 +30,7 @@ func (t *Table) amendPast(ctx context.Context, req *jsonrpc.Request, response []
 	}
 	defer func() {
 		if reason := recover(); reason != nil {
-			amended = crashed(req, reason)
+			amended = req.Response(nil, jsonrpc.Crashed(req.Method, reason))
 		}
 	}()
 	return t.Past.Amend(ctx, req, response)

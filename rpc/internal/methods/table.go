@@ -7,9 +7,7 @@ package methods
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -272,7 +270,7 @@ func run(ctx context.Context, req *jsonrpc.Request, handler Handler) (response [
 	}
 	defer func() {
 		if reason := recover(); reason != nil {
-			response = crashed(req, reason)
+			response = req.Response(nil, jsonrpc.Crashed(req.Method, reason))
 		}
 	}()
 	result, err := handler(ctx)
@@ -282,12 +280,6 @@ func run(ctx context.Context, req *jsonrpc.Request, handler Handler) (response [
 	return req.Response(result, err)
 }
 
-// crashed reports a panic, and returns the response. As in geth, a panic in one request must not end the program.
-func crashed(req *jsonrpc.Request, reason any) []byte {
-	fmt.Printf("ERROR %s crashed: %v\n%s\n", req.Method, reason, debug.Stack())
-	return req.Response(nil, jsonrpc.Errorf(jsonrpc.CodeInternal, "method handler crashed"))
-}
-
 func (t *Table) sends(req *jsonrpc.Request) bool { return t.methods[req.Method].Sends != nil }
 
 // send returns the responses to requests of one method that sends.
@@ -295,7 +287,7 @@ func (t *Table) send(ctx context.Context, reqs []*jsonrpc.Request) (responses []
 	defer func() {
 		if reason := recover(); reason != nil {
 			for _, req := range reqs {
-				responses = append(responses, crashed(req, reason))
+				responses = append(responses, req.Response(nil, jsonrpc.Crashed(req.Method, reason)))
 			}
 		}
 	}()

@@ -15,6 +15,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
 // maxAttempts is how many nonces are tried for one transaction.
@@ -85,10 +86,18 @@ func giveUp(parcels []*parcel) {
 func untilFailure(parcels []*parcel, step func(i int, p *parcel) error) []*parcel {
 	var wg sync.WaitGroup
 	for i, p := range parcels {
+		take := func() {
+			defer func() {
+				if reason := recover(); reason != nil {
+					p.err = jsonrpc.Crashed("sending a transaction", reason)
+				}
+			}()
+			p.err = step(i, p)
+		}
 		if i == len(parcels)-1 {
-			p.err = step(i, p) // most transactions come alone, and need no goroutine
+			take() // most transactions come alone, and need no goroutine
 		} else {
-			wg.Go(func() { p.err = step(i, p) })
+			wg.Go(take)
 		}
 	}
 	wg.Wait()

@@ -432,3 +432,47 @@ func TestRestartKeepsTheLatestMarker(t *testing.T) {
 		t.Error("the transaction was pending, and has run with the next block; its states after 40 starts were", states)
 	}
 }
+
+// A creation waits at A for an earlier nonce. That comes through B, whose payload A lacks.
+func TestWaitingCreationIsKnown(t *testing.T) {
+	t.Parallel()
+	c, contract, g := boxWithNode2(t)
+	first, _ := c.signWith(g.ChainID, g.FirstNonce, &contract, write(0, 4))
+	creation, _ := c.signWith(g.ChainID, g.FirstNonce+1, nil, box)
+	client, sent := c.signingOutbox()
+	urls := OpenURLsWith(t, c.nodes["A"], client, sent, true)
+	wantRefusal := func(path string, raw []byte, text string) {
+		answer := urls(path)("eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw)))
+		if !strings.Contains(answer.Get("error.message").Str, text) {
+			t.Error(answer.Raw)
+		}
+	}
+	c.sendAt(urls(g.Path()), creation)
+	created := crypto.CreateAddress(c.account(3), g.FirstNonce+1)
+	public, _ := c.sign(2, &created, write(0, 4)).MarshalBinary()
+	wantRefusal("/", public, "is private to")
+	c.withholding("B", []string{"A"}, func() {
+		c.relay(c.nodes["B"], first, ab)
+		c.commit(c.all()...)
+		wantRefusal(g.Path(), creation, "already known")
+	})
+}
+
+// The group's only transaction so far has failed, so it has no contract whose parties could change when B leaves.
+func TestTransactionForAnAbandonedGroupIsDropped(t *testing.T) {
+	t.Parallel()
+	c, a := tagsOnlyPair(t)
+	c.edit("B", func(m *fakeManager) { m.name = "node2" }, c.all()...)
+	c.commit(c.all()...)
+	g := c.groupAt(a, ab)
+	first, _ := c.signWith(g.ChainID, g.FirstNonce, nil, []byte{0xfe})
+	second, hash := c.signWith(g.ChainID, g.FirstNonce+1, nil, box)
+	client, sent := c.signingOutbox()
+	urls := OpenURLsWith(t, a, client, sent, true)
+	c.sendAt(urls("/private/node2"), second)
+	c.relay(c.nodes["B"], first, ab)
+	c.edit("B", hasLeft, a)
+	if status := c.mineUntilSettled(urls("/"), hash); status.Get("state").Str != "dropped" || !strings.Contains(status.Raw, "member") {
+		t.Error(status)
+	}
+}

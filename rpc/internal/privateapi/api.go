@@ -76,6 +76,9 @@ func newAPI(x executor, guarded ledger.Guarded, client *geth.Client, box *outbox
 	if api.queue, err = queue.Open(courier{api}, queue.Settings{Directory: box.Directory, Secret: secret, Lifetime: box.Lifetime}); err != nil {
 		return nil, err
 	}
+	for _, tx := range api.queue.Content() {
+		api.creations.addQueued(tx.Tx)
+	}
 	api.resumeMarkers()
 	return api, nil
 }

@@ -25,8 +25,8 @@ import (
 	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
-	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/queue"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // courier is the queue's [queue.Chain]. It turns the queue's transactions into payloads and markers.
@@ -45,7 +45,7 @@ func (c courier) HasRun(hash common.Hash) bool {
 func (c courier) groupFor(tx queue.Tx) groupFunc {
 	return func(ctx context.Context, patience time.Duration) (*statedb.Group, error) {
 		g, err := (&privateURL{api: c.API, groupID: tx.ChainID}).latestGroup(ctx, patience)
-		if errors.Is(err, ledger.ErrNoGroup) && tx.Listed != nil { // the node knows a group only from its first transaction on
+		if errors.Is(err, ledger.ErrNoGroup) && tx.Parties != nil { // the node knows a group only from its first transaction on
 			if g, err := c.GroupOf(tx.Parties, c.Block()); err != nil || g.ChainID.Uint64() == tx.ChainID {
 				return g, err
 			}
@@ -107,18 +107,26 @@ func (c courier) Send(ctx context.Context, r queue.Round) []queue.Outcome {
 		case o.Err == nil || r.IsReplacement():
 		case o.Err == outbox.ErrNotTried || hasMoved():
 			outcomes[i].Err = queue.ErrLater
-		case isRefusal(o.Err) || errors.As(o.Err, new(private.Unfit)):
+		case isRefusal(o.Err) || errors.As(o.Err, new(private.Unfit)) || c.isAbandoned(ctx, g):
 			outcomes[i].Err = queue.Never{Cause: o.Err}
 		}
 	}
 	return outcomes
 }
 
+// isAbandoned reports whether a group has lost a party for good. Without a contract, no change will give its chain id to others.
+func (c courier) isAbandoned(ctx context.Context, g *statedb.Group) bool {
+	if contracts, _ := c.GroupFacts(g.Parties); contracts > 0 {
+		return false
+	}
+	members, _ := c.Members(ctx)
+	return slices.ContainsFunc(members, func(m tm.Member) bool { return !m.IsMember && !m.IsDenied && slices.Contains(g.Parties, m.Key) })
+}
+
 // sendTo sends the transactions of a round to a group, up to the first one that fails a check.
 func (c courier) sendTo(ctx context.Context, r queue.Round, g *statedb.Group) (outcomes []queue.Outcome) {
 	from, nonce, err := c.placeOfMarkers(ctx, r)
 	var drafts []*outbox.Draft
-	var sent []*wire.Transaction
 	for i := 0; i < len(r.Txs) && err == nil; i++ {
 		tx := r.Txs[i]
 		args := argsOfQueued(tx, g.Parties)
@@ -127,17 +135,15 @@ func (c courier) sendTo(ctx context.Context, r queue.Round, g *statedb.Group) (o
 		}
 		if err == nil {
 			args.From, args.nonce, args.Signed = from, nonce, tx.Raw
-			draft, payload := c.markerDraft(args, &outbox.Alias{Hash: tx.Hash, IsQueued: true})
+			draft, _ := c.markerDraft(args, &outbox.Alias{Hash: tx.Hash, IsQueued: true})
 			draft.User = &tx.From
-			drafts, sent = append(drafts, draft), append(sent, payload)
+			drafts = append(drafts, draft)
 		}
 	}
 	if len(drafts) > 0 {
 		markers, errs := c.outbox.SendInOrder(ctx, drafts)
 		for i, marker := range markers {
-			if outcomes = append(outcomes, queue.Outcome{Marker: marker, Err: errs[i]}); errs[i] == nil {
-				c.creations.add(sent[i])
-			}
+			outcomes = append(outcomes, queue.Outcome{Marker: marker, Err: errs[i]})
 		}
 	}
 	if err != nil {

@@ -60,6 +60,9 @@ func (u *privateURL) accept(ctx context.Context, reqs []*jsonrpc.Request) []*que
 	in, inErr := u.newIntake(ctx)
 	for _, req := range reqs {
 		tx, err := decodeSigned(req)
+		if err == nil && u.api.queue.IsRepeated(tx.Hash()) {
+			err = txpool.ErrAlreadyKnown
+		}
 		r := &queue.Request{Err: cmp.Or(err, inErr)}
 		if all = append(all, r); r.Err != nil {
 			continue
@@ -71,6 +74,7 @@ func (u *privateURL) accept(ctx context.Context, reqs []*jsonrpc.Request) []*que
 			r.Err = in.sendWithPublicNonce(ctx, r.Tx)
 		} else if r.Err = in.addNext(ctx, r); r.Err == nil {
 			queued = append(queued, r)
+			u.api.creations.addQueued(r.Tx)
 		}
 	}
 	u.api.queue.Add(ctx, queued)
@@ -120,7 +124,7 @@ func (in *intake) check(ctx context.Context, r *queue.Request, tx *types.Transac
 	}
 	r.Tx = queue.Tx{
 		Account: queue.Account{ChainID: tx.ChainId().Uint64(), From: args.From}, Hash: tx.Hash(), Nonce: tx.Nonce(),
-		Parties: in.parties, Listed: in.listed, MayDecide: auth.FromContext(ctx).Has(auth.Sign),
+		Gas: min(tx.Gas(), wire.MaxAmsterdamGas), Parties: in.parties, Listed: in.listed, MayDecide: auth.FromContext(ctx).Has(auth.Sign),
 	}
 	r.Raw, _ = tx.MarshalBinary()
 	return cmp.Or(

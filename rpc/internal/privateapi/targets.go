@@ -15,6 +15,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/queue"
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
@@ -33,7 +34,7 @@ type creations struct {
 }
 
 type creation struct {
-	markerSender common.Address
+	markerSender common.Address // zero if it is not known
 	parties      []string
 }
 
@@ -49,6 +50,13 @@ func (c creations) add(t *wire.Transaction) {
 	address := crypto.CreateAddress(sender, nonce)
 	if !c.Contains(address) { // an earlier transaction with this nonce may be on its way
 		c.Add(address, creation{t.From, t.Parties})
+	}
+}
+
+// addQueued is add for a transaction that may have no marker yet.
+func (c creations) addQueued(tx queue.Tx) {
+	if tx.Raw != nil && decodeQueued(tx).To() == nil {
+		c.add(&wire.Transaction{Signed: tx.Raw, Parties: tx.Parties})
 	}
 }
 
@@ -83,7 +91,7 @@ func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
 	to := *args.To
 	pending, isPending := api.creations.Get(to)
 	senders := []common.Address{pending.markerSender}
-	if !isPending {
+	if pending.markerSender == (common.Address{}) {
 		// A pending call to a factory may create the contract. The node sends the markers of a private URL.
 		own, _ := api.accounts(ctx)
 		senders = append(own, args.From)

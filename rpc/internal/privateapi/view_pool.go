@@ -119,12 +119,12 @@ func (p pool) add(part string, tx json.RawMessage) {
 func (u *privateURL) unsent(ctx context.Context) (map[string][]queue.Tx, error) {
 	chain, err := viewedChain(ctx)
 	parts := map[string][]queue.Tx{}
-	for _, tx := range u.api.queue.Content(chain.ID) {
+	for _, tx := range u.api.queue.Content() {
 		part := "pending"
 		if tx.WaitsFor != nil {
 			part = "queued"
 		}
-		if tx.Marker == (common.Hash{}) {
+		if tx.ChainID == chain.ID && tx.Marker == (common.Hash{}) {
 			parts[part] = append(parts[part], tx.Tx)
 		}
 	}

@@ -50,6 +50,18 @@ func (q *Queue) Add(ctx context.Context, requests []*Request) {
 	}
 }
 
+// IsRepeated reports whether the queue has a transaction already. Its client will now wait for a receipt, so no check may tell it
+// that nothing was sent.
+func (q *Queue) IsRepeated(hash common.Hash) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	it := q.items[hash]
+	if it != nil {
+		it.isPromised = true
+	}
+	return it != nil && !q.chain.HasRun(hash)
+}
+
 type waiter struct {
 	request *Request
 	item    *item
@@ -78,8 +90,7 @@ func (q *Queue) admit(requests []*Request) (waiting []waiter, count int) {
 	err, lanes := q.flush(), map[*lane]bool{}
 	for _, w := range waiting {
 		if lanes[q.lanes[w.item.Account]] = true; err != nil {
-			w.item.reply(err)
-			q.remove(w.item)
+			q.refuse(w.item, err)
 		}
 	}
 	for l := range lanes {
@@ -99,8 +110,6 @@ func (q *Queue) await(ctx context.Context, w waiter, turnEnds time.Time) error {
 	for {
 		select {
 		case err := <-w.answer:
-			q.mu.Lock() // until the file has a refusal, or a restart would send the transaction after all
-			defer q.mu.Unlock()
 			return err
 		case <-ctx.Done():
 		case <-time.After(time.Until(turnEnds)):
@@ -136,7 +145,7 @@ func (q *Queue) replace(ctx context.Context, r *Request) error {
 		round := Round{Txs: []Tx{it.Tx}, Replaces: rival.Marker, Reserve: func(int, uint64, uint64) bool { return true }}
 		gas := rival.gas
 		q.mu.Unlock()
-		outcome := q.chain.Send(ctx, round)[0]
+		outcome := q.send(ctx, round)[0]
 		if q.mu.Lock(); outcome.Err != nil {
 			return outcome.Err
 		}
@@ -171,6 +180,7 @@ func (q *Queue) Resume(hash, marker common.Hash) bool {
 	it := q.items[hash]
 	if it != nil {
 		it.Marker = marker
+		q.setGas(it, it.Gas)
 	}
 	return it != nil
 }
@@ -190,7 +200,7 @@ func (q *Queue) check(r *Request) (rival *item, _ error) {
 	case r.Nonce < l.next.Nonce:
 		return nil, fmt.Errorf("%w: next nonce %d, tx nonce %d", core.ErrNonceTooLow, l.next.Nonce, r.Nonce)
 	case rival != nil && rival.Hash == r.Hash:
-		rival.isPromised = true // this client will now wait for a receipt
+		rival.isPromised = true // see IsRepeated
 		return nil, txpool.ErrAlreadyKnown
 	case rival != nil && earlier.ReplacedBy != nil: // wallets send their pending transactions again and again
 		return nil, fmt.Errorf("%w: %v has replaced this transaction; nothing was sent", txpool.ErrReplaceUnderpriced, rival.Hash)

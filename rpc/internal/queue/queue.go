@@ -31,6 +31,7 @@ type Tx struct {
 	Account
 	Hash     common.Hash `json:"hash"`
 	Nonce    uint64      `json:"nonce"`
+	Gas      uint64      `json:"gas,omitempty"` // the most that it can use
 	Raw      []byte      `json:"raw,omitempty"` // nil if the queue cannot send it again; see [Queue.Watch]
 	Accepted int64       `json:"accepted"`      // in seconds since 1970
 	Marker   common.Hash `json:"marker,omitzero"`
@@ -49,12 +50,15 @@ type Next struct{ Block, Nonce uint64 }
 // An item is a transaction that has not run.
 type item struct {
 	Tx
-	answer     chan error // for the request that brought it; nil once that has its answer
-	isPromised bool       // a client knows that the node has it, so it can no longer be refused
-	isNew      bool       // see State
-	isSending  bool
-	gas        uint64 // that it may use; counts while it is sent or has a marker
-	goneAt     uint64 // a block by which its marker had left the outbox; 0 until then
+	answer      chan error // for the request that brought it; nil once that has its answer
+	isPromised  bool       // a client knows that the node has it, so it can no longer be refused
+	isNew       bool       // see State
+	isSending   bool
+	mustBeFirst bool   // it has failed a check, and is tried again once all earlier ones have run
+	losses      int    // markers that have done nothing although it had the next nonce
+	earlier     *Tx    // its record if it had been dropped, which a refusal puts back
+	gas         uint64 // that it may use; counts while it is sent or has a marker
+	goneAt      uint64 // a block by which its marker had left the outbox; 0 until then
 }
 
 func (it *item) hasMarker() bool { return it.Marker != common.Hash{} }
@@ -166,7 +170,10 @@ func (q *Queue) put(it *item) {
 		rival.ReplacedBy = &successor
 		q.drop(rival, fmt.Sprintf("it was replaced by %v, which has the same nonce", successor))
 	}
-	q.dropped.Remove(it.Hash)
+	if earlier, wasDropped := q.dropped.Peek(it.Hash); wasDropped {
+		it.earlier = &earlier
+		q.dropped.Remove(it.Hash)
+	}
 	q.items[it.Hash], l.items[it.Nonce] = it, it
 	q.bytes += len(it.Raw)
 	q.store.add(it.Tx)
@@ -183,6 +190,15 @@ func (q *Queue) remove(it *item) {
 	q.bytes -= len(it.Raw)
 	q.setGas(it, 0)
 	q.store.add(Tx{Hash: it.Hash})
+}
+
+// refuse removes an item whose request still waits, and answers that.
+func (q *Queue) refuse(it *item, err error) {
+	it.reply(err)
+	if q.remove(it); it.earlier != nil {
+		q.dropped.Add(it.Hash, *it.earlier)
+		q.store.add(*it.earlier)
+	}
 }
 
 // drop gives a transaction up, and remembers the reason.

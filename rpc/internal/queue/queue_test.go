@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,6 +53,7 @@ type node struct {
 	gasLimit uint64 // each transaction needs 1
 	sendErr  error
 	groupErr error
+	onSend   func() // may be nil
 }
 
 func withNode(t *testing.T, test func(n *node)) {
@@ -123,7 +125,9 @@ func (n *node) Nonces(_ context.Context, _ Tx, accounts []common.Address) (_ uin
 }
 
 func (n *node) Send(_ context.Context, r Round) (outcomes []Outcome) {
-	time.Sleep(10 * time.Millisecond)
+	if time.Sleep(10 * time.Millisecond); n.onSend != nil {
+		n.onSend()
+	}
 	for i, tx := range r.Txs {
 		if !r.Reserve(i, 1, n.gasLimit) {
 			return append(outcomes, Outcome{Err: ErrLater})
@@ -191,7 +195,7 @@ func (n *node) pending(account Account) uint64 {
 }
 
 func signed(account Account, nonce uint64, data string) Tx {
-	return Tx{Account: account, Hash: crypto.Keccak256Hash(fmt.Append(nil, account, nonce, data)), Nonce: firstNonce + nonce, Raw: []byte(data)}
+	return Tx{Account: account, Hash: crypto.Keccak256Hash(fmt.Append(nil, account, nonce, data)), Nonce: firstNonce + nonce, Gas: 1, Raw: []byte(data)}
 }
 
 func (n *node) send(txs ...Tx) (errs []error) {
@@ -348,10 +352,16 @@ func TestTransactionThatCanNeverRunFreesItsNonce(t *testing.T) {
 		n.wantRefusal(signed(alice, 0, "unfit"), "no such contract; nothing was sent")
 		unfit, later := signed(alice, 1, "unfit"), signed(alice, 2, "pay")
 		n.accept(unfit, later)
+		var rounds atomic.Int32
+		n.onSend = func() { rounds.Add(1) }
 		n.accept(signed(alice, 0, "create"))
 		time.Sleep(time.Minute)
-		n.want("pending", unfit) // the first one may create its contract
+		if n.want("pending", unfit); rounds.Load() != 1 { // the first one may create its contract
+			t.Error("rounds without a block:", rounds.Load())
+		}
 		n.mine(2)
+		n.wantRefusal(unfit, "no such contract") // a wallet repeats it
+		synctest.Wait()
 		n.crash()
 		if n.want("waiting for 1", later); n.pending(alice) != 1 || n.stateOf(unfit) != "dropped: no such contract" {
 			t.Fatal(n.pending(alice), n.stateOf(unfit))
@@ -420,6 +430,8 @@ func TestNodeThatHasLeftTheGroupDropsWhatHasNotRun(t *testing.T) {
 		n.execute()
 		n.want("pending: paused", all[1:]...)
 		n.set(func() { n.parties, n.groupErr = 1, Never{errors.New("no party")} })
+		time.Sleep(time.Minute)
+		n.want("pending", all[1:]...) // their markers are on their way
 		n.mine(1)
 		n.want("dropped: no party", all[1:]...)
 		if _, isKnown := n.Find(all[0].Hash); isKnown {
@@ -453,6 +465,8 @@ func TestGroupsTransactionsShareTheGasOfABlock(t *testing.T) {
 		n.gasLimit = 5
 		all := append(series(alice, 0, 10), series(bob, 0, 10)...)
 		n.accept(all...)
+		n.crash()
+		time.Sleep(time.Second)
 		for range 4 {
 			n.set(func() {
 				if len(n.pool) != 5 {
@@ -514,5 +528,51 @@ func TestNoHashWithoutStorage(t *testing.T) {
 		n.mine(2)
 		n.want("unknown", tx)
 		n.accept(tx)
+	})
+}
+
+func TestObstacleRefusesAWholeBatch(t *testing.T) {
+	withNode(t, func(n *node) {
+		n.sendErr = errAway
+		all := series(alice, 0, 2*maxRound)
+		if errs := slices.Compact(n.send(all...)); len(errs) != 1 || errs[0] != errAway {
+			t.Fatal(errs)
+		}
+		n.crash()
+		n.want("unknown", all...)
+	})
+}
+
+func TestTransactionThatTheFileWouldKeepIsNotRefused(t *testing.T) {
+	withNode(t, func(n *node) {
+		n.sendErr, n.onSend = errAway, sync.OnceFunc(func() { n.store.Close() })
+		tx := signed(alice, 0, "pay")
+		n.accept(tx)
+		n.set(func() { n.sendErr = nil })
+		n.mine(3)
+		n.want("included", tx)
+	})
+}
+
+func TestMarkersThatKeepDoingNothingAreReported(t *testing.T) {
+	withNode(t, func(n *node) {
+		tx := signed(alice, 0, "pay")
+		n.accept(tx)
+		for range maxLosses + 3 {
+			n.set(func() { n.parties++ })
+			n.mine(1)
+		}
+		if _, stuck := n.Unsent(1); len(stuck) != 1 || stuck[0].Delay != "6 of its markers have done nothing" {
+			t.Error(stuck)
+		}
+	})
+}
+
+func TestPanicEndsOnlyItsRequest(t *testing.T) {
+	withNode(t, func(n *node) {
+		n.accept(signed(alice, 0, "pay"))
+		n.onSend = func() { panic("a bug") }
+		n.wantRefusal(signed(alice, 0, "cancel"), "crashed")
+		n.wantRefusal(signed(alice, 1, "pay"), "crashed")
 	})
 }

@@ -39,16 +39,14 @@ func (q *Queue) Find(hash common.Hash) (_ State, isKnown bool) {
 	return State{Tx: tx}, wasDropped
 }
 
-// Content returns the transactions of a group.
-func (q *Queue) Content(chainID uint64) (all []State) {
+// Content returns the transactions of all groups.
+func (q *Queue) Content() (all []State) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for account, l := range q.lanes {
-		if account.ChainID == chainID {
-			gap := l.gap()
-			for _, it := range l.items {
-				all = append(all, l.stateOf(it, gap))
-			}
+	for _, l := range q.lanes {
+		gap := l.gap()
+		for _, it := range l.items {
+			all = append(all, l.stateOf(it, gap))
 		}
 	}
 	return all

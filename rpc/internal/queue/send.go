@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 	"time"
+
+	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
 const (
@@ -27,10 +29,22 @@ func (q *Queue) sendRound(l *lane) bool {
 	ctx, cancel := context.WithTimeout(q.ctx, roundTimeout)
 	defer cancel()
 	q.mu.Unlock()
-	outcomes := q.chain.Send(ctx, round)
+	outcomes := q.send(ctx, round)
 	q.mu.Lock()
 	q.endRound(l, items, outcomes, round.IsFirst)
+	l.releaseWaiters()
+	q.store.Flush() // after a failure the next pass writes the file anew
 	return true
+}
+
+// send survives a panic, as a request does. The transaction is stored, and would end the program again at each start.
+func (q *Queue) send(ctx context.Context, r Round) (outcomes []Outcome) {
+	defer func() {
+		if reason := recover(); reason != nil {
+			outcomes = []Outcome{{Err: jsonrpc.Crashed("sending a private transaction", reason)}}
+		}
+	}()
+	return q.chain.Send(ctx, r)
 }
 
 // The caller of the following methods holds q.mu.
@@ -56,7 +70,7 @@ func (q *Queue) due(l *lane) (items []*item) {
 		limit = 1
 	}
 	for nonce := l.next.Nonce; l.items[nonce] != nil && len(items) < limit; nonce++ {
-		if it := l.items[nonce]; len(items) > 0 && it.Raw == nil {
+		if it := l.items[nonce]; len(items) > 0 && it.Raw == nil || it.mustBeFirst && nonce > l.next.Nonce {
 			break
 		} else if len(items) > 0 || !it.hasMarker() {
 			items = append(items, it)
@@ -109,13 +123,16 @@ func (q *Queue) endRound(l *lane, items []*item, outcomes []Outcome, isFirst boo
 		case err == nil:
 			it.Marker, l.pause = outcomes[i].Marker, 0
 			it.reply(nil)
-		case err != ErrLater && !it.isPromised:
-			it.reply(err)
-			q.remove(it)
+		case err != ErrLater && q.tryToRefuse(it, err):
+			if !isNever(err) && !hasFailed {
+				defer q.refuseAfter(l, it.Nonce, err)
+			}
 		case hasFailed:
 		case isNever(err) && isFirst && i == 0:
 			q.drop(it, reasonOf(err))
-		case isNever(err) || err == ErrLater:
+		case isNever(err):
+			it.mustBeFirst = true
+		case err == ErrLater:
 			l.retryAt = time.Now().Add(minPause)
 		default:
 			l.pause = min(max(2*l.pause, minPause), maxPause)
@@ -123,8 +140,27 @@ func (q *Queue) endRound(l *lane, items []*item, outcomes []Outcome, isFirst boo
 		}
 		hasFailed = hasFailed || err != nil
 	}
-	l.releaseWaiters()
-	q.store.Flush() // before the lock is released; see await
+}
+
+// tryToRefuse refuses an item unless a client counts on it, or the file would keep it, so that a restart would send it after all.
+func (q *Queue) tryToRefuse(it *item, err error) bool {
+	if it.isPromised {
+		return false
+	} else if q.store.add(Tx{Hash: it.Hash}); q.store.Flush() != nil {
+		it.reply(nil)
+		return false
+	}
+	q.refuse(it, err)
+	return true
+}
+
+// refuseAfter refuses the requests that wait behind a nonce, as they would meet the same obstacle.
+func (q *Queue) refuseAfter(l *lane, nonce uint64, err error) {
+	for _, it := range l.items {
+		if it.Nonce > nonce {
+			q.tryToRefuse(it, err)
+		}
+	}
 }
 
 // reasonOf returns the text of a refusal for a client that has a hash.

@@ -13,6 +13,8 @@ const (
 	idleFactor = 4
 	// emptyLaneTime is longer than any request takes from reading a nonce to using it.
 	emptyLaneTime = time.Minute
+	// After maxLosses markers in vain, a transaction pauses before each further one, as markers can cost ether.
+	maxLosses = 5
 )
 
 // Start compares the queue with the executor's results until it is closed. It waits until isCaughtUp returns true.
@@ -65,12 +67,14 @@ func (q *Queue) byGroup() map[uint64]group {
 	defer q.mu.Unlock()
 	groups := map[uint64]group{}
 	for account, l := range q.lanes {
-		for _, it := range l.items {
-			g := groups[account.ChainID]
-			groups[account.ChainID] = group{it.Tx, append(g.lanes, l), append(g.accounts, account.From)}
-			break
-		}
-		if len(l.items) == 0 && !l.isWorking && time.Since(l.movedAt) > emptyLaneTime {
+		if g := groups[account.ChainID]; len(l.items) > 0 {
+			for _, it := range l.items {
+				if g.sample.Parties == nil { // an earlier release has stored none
+					g.sample = it.Tx
+				}
+			}
+			groups[account.ChainID] = group{g.sample, append(g.lanes, l), append(g.accounts, account.From)}
+		} else if !l.isWorking && time.Since(l.movedAt) > emptyLaneTime {
 			delete(q.lanes, account)
 		}
 	}
@@ -131,6 +135,7 @@ func (q *Queue) settleItem(ctx context.Context, l *lane, it *item, block uint64,
 	case q.chain.HasRun(it.Hash):
 		if isUsed || never != nil { // otherwise it has run a moment ago, and its nonce must go on counting
 			q.remove(it)
+			l.next.Nonce = max(l.next.Nonce, it.Nonce+1)
 		}
 	case it.Raw == nil:
 		if marker := it.Marker; isGone {
@@ -143,9 +148,16 @@ func (q *Queue) settleItem(ctx context.Context, l *lane, it *item, block uint64,
 	case isUsed:
 		q.drop(it, fmt.Sprintf("another transaction with the nonce %d is in a block", it.Nonce))
 	case never != nil:
-		q.drop(it, reasonOf(never))
+		if isGone || !it.hasMarker() && !it.isSending {
+			q.drop(it, reasonOf(never))
+		}
 	default:
-		q.forgetMarker(it)
+		if q.forgetMarker(it); it.Nonce == l.next.Nonce {
+			it.losses++
+		}
+		if it.losses > maxLosses {
+			l.obstacle, l.retryAt = fmt.Errorf("%d of its markers have done nothing", it.losses), time.Now().Add(maxPause)
+		}
 	}
 }
 

@@ -328,9 +328,10 @@ def without_private_details(status: NodeStatus) -> NodeStatus:
     if stopped := figures.get(STOPPED_CONTRACTS):
         figures[STOPPED_CONTRACTS] = {f"#{n}": block for n, block in enumerate(stopped.values(), start=1)}
         figures[OTHER_PARTIES] = dict.fromkeys(figures[STOPPED_CONTRACTS], _ANOTHER_PARTY)
-    for name in ("private_problem", STUCK_TRANSACTIONS):
-        if problem := figures.get(name):
-            figures[name] = _ADDRESS_OR_KEY.sub("(hidden)", problem)
+    if problem := figures.get("private_problem"):
+        figures["private_problem"] = _ADDRESS_OR_KEY.sub("(hidden)", problem)
+    if figures.get(STUCK_TRANSACTIONS):  # the reason of a private one can name its parties
+        figures[STUCK_TRANSACTIONS] = _SEE_STATUS
     problems = status.problems and [*dict.fromkeys(map(_for_others, status.problems))]
     return replace(status, figures=figures, problems=problems)
 
@@ -344,6 +345,8 @@ def _for_others(problem: Problem) -> Problem:
 def lacks_private_details(status: NodeStatus) -> bool:
     """Whether `without_private_details` has hidden a stopped contract, or the text of a problem."""
     if any(problem.remedy == _SEE_STATUS for problem in status.problems or ()):
+        return True
+    if status.figures.get(STUCK_TRANSACTIONS) == _SEE_STATUS:
         return True
     parties = status.figures.get(OTHER_PARTIES)
     return isinstance(parties, dict) and _ANOTHER_PARTY in parties.values()

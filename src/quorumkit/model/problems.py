@@ -129,7 +129,9 @@ OF_THE_NODE: Mapping[str, Kind] = {
         invariant="private",
     ),
     "transactions_stuck": Kind(
-        "[transactions wait](../how-to/stuck-transactions.md) much longer than a block takes", invariant="transactions"
+        "[transactions wait](../how-to/stuck-transactions.md) much longer than a block takes",
+        invariant="transactions",
+        is_confidential=True,
     ),
     "key_service_fails": Kind(
         "the next start could not open the [sealed keys](../how-to/seal-keys.md)", checklist="keys"

@@ -9,7 +9,8 @@ import pytest
 from quorumkit.engines.geth_common import stuck_transactions
 from quorumkit.engines.geth_common.stuck_transactions import publish_stuck_transactions
 from quorumkit.engines.node_files import record_of
-from quorumkit.model.node_status import NodeStatus, stuck_words, without_private_details
+from quorumkit.model.health import problems_of
+from quorumkit.model.node_status import NodeStatus, lacks_private_details, stuck_words, without_private_details
 from quorumkit.util.tasks import background_tasks
 from support.json_rpc_socket import json_rpc_socket
 from support.samples import planned, spec_of
@@ -45,4 +46,7 @@ async def test_stuck_transactions_are_named_until_they_move(tmp_path, monkeypatc
     named = "; ".join(f"{start} ({each})" for each in causes)
     assert stuck_words(status) == [f"transactions are stuck: {named}; and more"]
     assert (waits, status.figures["stuck_accounts"]) == ({150}, 4)
-    assert SENDER not in str(without_private_details(status).figures)
+    status.problems = problems_of(status)
+    hidden = without_private_details(status)
+    assert lacks_private_details(hidden)
+    assert not [each for each in (SENDER, "nonce") if each in str(hidden.to_json())]
