@@ -157,6 +157,7 @@ def test_cast_builds_on_a_pending_transaction_and_replays_it(network, nodes, ins
     group = Client(f"{nodes[1].url}/private/node1,node3")
     owner, payee = AccountKey.fresh(), AccountKey.fresh()
     token = group.receipt(group.send(data=token_contract([owner.address]), gas=hex(2_000_000)))["contractAddress"]
+    network.on_node("faucet", owner.account, "1", "ether")  # `cast run` charges the price that was signed
     cast = partial(run_in, install("foundry"), "cast", ETH_RPC_URL=group.url)
 
     def pay(key, to):
