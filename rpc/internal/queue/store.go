@@ -38,7 +38,7 @@ type store struct {
 }
 
 func cipherFor(secret []byte) cipher.AEAD {
-	key := sha256.Sum256(append([]byte("quorumkit queue 1"), secret...))
+	key := sha256.Sum256(append([]byte("quorumkit-queue-1"), secret...))
 	c, _ := chacha20poly1305.NewX(key[:]) // the length is right
 	return c
 }
