@@ -21,7 +21,7 @@ from quorumkit.util.reporting import silent
 from support import cells
 from support.members import NAMES, edit_spec, own_status, running_members, send
 from support.networks import RunningNetwork, destroy, eventually, quorumkit
-from support.releases import PREVIOUS
+from support.releases import LAST_WITHOUT_TAGS
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
@@ -130,7 +130,7 @@ def test_later_release_is_taken_alone_or_together(network, tmp_path):
 @pytest.mark.slow
 def test_restored_and_new_nodes_find_the_version(network, tmp_path, monkeypatch):
     monkeypatch.setenv("QUORUMKIT_PASSPHRASE", "the passphrase of this test")
-    network.release = PREVIOUS
+    network.release = LAST_WITHOUT_TAGS
     network.up("-n", "4")
     network.down()
     network.release = None

@@ -15,7 +15,7 @@ import pytest
 
 from support.life.steps import Life
 from support.members import NAMES
-from support.releases import FIRST_WITH_TAGS, PREVIOUS
+from support.releases import FIRST_WITH_TAGS, LAST_WITHOUT_TAGS, PREVIOUS
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft"), pytest.mark.timeout(0)]  # each wait has its limit
 
@@ -80,7 +80,7 @@ def test_script_that_has_failed(tmp_path, script):
 def test_private_results_outlast_an_upgrade_and_absent_parties(tmp_path):
     upgrades = [f"upgrade:{name}" for name in NAMES]
     absences = [f"{step}:{name}" for name in NAMES[:2] for step in ("go_away", "come_back")]
-    live(tmp_path, " ".join([*upgrades, *absences, "restore:carrier:0"]), PREVIOUS)
+    live(tmp_path, " ".join([*upgrades, *absences, "restore:carrier:0"]), LAST_WITHOUT_TAGS)
 
 
 @pytest.mark.slow

@@ -34,7 +34,7 @@ from support.old_history import (
 )
 from support.ponder import FINALITY, install_ponder, running_ponder
 from support.recorded_ledgers import KEY_SERVICE
-from support.releases import PREVIOUS
+from support.releases import LAST_WITHOUT_TAGS
 
 pytestmark = pytest.mark.network
 
@@ -302,7 +302,7 @@ def test_members_private_history_is_guarded_sealed_backed_up_and_repaired(tmp_pa
 
 @pytest.mark.slow
 def test_network_that_moved_with_an_earlier_release_chooses_its_answers(new):
-    old, new.release = recorded(), PREVIOUS
+    old, new.release = recorded(), LAST_WITHOUT_TAGS
     new.up("-n", "1", "--observers", "1", "--alloc", RECORDED / "public.state")
     new.release, query = None, EVERYTHING | {"address": old["public"]}
     assert "is of an earlier release" in new.on_node("history add", PUBLIC, code=1).err

@@ -22,7 +22,7 @@ from quorumkit.util.unix_sockets import short_socket_path
 from support.networks import RunningNetwork, brought_up, destroy, eventually, quorumkit
 from support.ports import free_ports
 from support.private_client import Client, clients_of
-from support.releases import PREVIOUS, release_environment
+from support.releases import LAST_WITHOUT_TAGS, release_environment
 
 pytestmark = pytest.mark.network
 
@@ -209,7 +209,7 @@ def test_stopped_contract_is_hidden_at_the_health_port_and_has_a_way_out(tmp_pat
     assert quorumkit("init", path, "-n", "1", "--observers", "1", "--private", env=release_environment()).code == 0
     spec = path / "quorumkit.yaml"
     spec.write_text(f"{spec.read_text()}ports:\n  health: {port}\n")
-    network = RunningNetwork(path, release=PREVIOUS)
+    network = RunningNetwork(path, release=LAST_WITHOUT_TAGS)
     request.addfinalizer(lambda: destroy(path))
     network.up()
     contract = create(network, 2)

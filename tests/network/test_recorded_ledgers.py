@@ -12,12 +12,13 @@ import shutil
 import pytest
 
 from quorumkit.errors import RpcError
-from support import cells, old_history
+from support import cells, counter, old_history
 from support.earlier import FACTS, only_copy, unpack
 from support.key_services import files_with, secrets_of
 from support.members import edit_spec, waiting_for
 from support.networks import RunningNetwork, destroy, eventually, quorumkit
 from support.recorded_ledgers import Node, start_together
+from support.required import require
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
@@ -209,6 +210,25 @@ def test_final_groups_a_voided_payload_links_and_a_history(tmp_path):
         for member in ledger.networks:
             assert member.on_node("private list --json").json["not_final"] == []
         ledger.networks[1].assert_invariants()
+
+
+def test_key_in_a_device_served_results_and_pending_signed_transactions(tmp_path):
+    require("openssl")
+    with recorded("device", tmp_path) as ledger:
+        ledger.start()
+        ledger.assert_waiting_transactions_run()
+        signed, group = ledger.facts["signed"], ledger.nodes["insurer"].over_http("/private/carrier")
+        assert group.nonce(signed["account"]) == signed["nonce"]
+        group.receipt(group("eth_sendRawTransaction", signed["next"]))
+        states = [
+            group("quorumkit_transactionStatus", each)["state"] for each in (signed["replaced"], *signed["pending"])
+        ]
+        assert (states, counter.total(group, signed["contract"])) == (["dropped", "included", "included"], 4)
+
+        ledger.rebuild_private_state()  # whose results must match those that were served
+        ledger.assert_wallet_continues()
+        ledger.assert_writes_reach_only_the_parties()
+        ledger.networks[0].assert_invariants()
 
 
 def test_founders_mark_prevents_a_second_ledger(tmp_path):

@@ -15,7 +15,7 @@ from ruamel.yaml import YAML
 from quorumkit.errors import RpcError
 from support import cells
 from support.networks import RunningNetwork, destroy, eventually, quorumkit
-from support.releases import PREVIOUS, release_environment
+from support.releases import LAST_WITHOUT_TAGS, release_environment
 
 NAMES = ("bank", "insurer", "carrier", "auditor")
 
@@ -30,7 +30,7 @@ def running_members(
     count: int,
     *,
     earlier: Collection[str] = (),
-    release: str = PREVIOUS,
+    release: str = LAST_WITHOUT_TAGS,
     engine: dict[str, str] | None = None,
     keys: dict[str, str] | None = None,
     before_last: Callable[[list[RunningNetwork]], None] | None = None,
@@ -50,7 +50,7 @@ def running_members(
             stack.callback(destroy, path)
             if name == NAMES[0]:
                 options = ["-n", "1", "--private", "--member", name, "--host", host]
-                # A new network would begin with a CometBFT that the previous release lacks.
+                # A new network would begin with a CometBFT that an earlier release may lack.
                 own = engine or ({"cometbft": "0.40.0"} if earlier and not member.release else {})
                 if consensus or own:
                     member.run("init", *options)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import json
+import os
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
@@ -14,6 +16,18 @@ from support.private_client import Client
 
 KEY_SERVICE = "command:sh -c 'tr A-Za-z N-ZA-Mn-za-m'"
 """Wraps by ROT13. It needs no file, so the sealed keys open on any machine."""
+
+
+def portable_device():
+    """Returns the address of a signing program that has its key in its command, and so runs on any machine."""
+    key = base64.b64encode(bytes.fromhex("302e020100300506032b657004220420") + os.urandom(32)).decode()  # PKCS #8
+    script = (
+        f"d=$(mktemp -d); echo {key} | base64 -d >$d/key; "
+        "if [ $0 = sign ]; then base64 -d >$d/text; "
+        "openssl pkeyutl -sign -rawin -keyform DER -inkey $d/key -in $d/text; "
+        "else openssl pkey -inform DER -in $d/key -pubout -outform DER; fi | base64; rm -r $d"
+    )
+    return f"command:sh -c '{script}'"
 
 
 @dataclass

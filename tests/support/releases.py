@@ -1,7 +1,7 @@
 """Runs earlier releases of Quorumkit, from the history of this checkout.
 
 quorumkit("up", path, env=release_environment())
-RunningNetwork(path, release=PREVIOUS).up()
+RunningNetwork(path, release=LAST_WITHOUT_TAGS).up()
 running_members(tmp_path, 3, earlier={"insurer"})
 
 To upgrade such a network: `down()`, set `release` to None, and `up()`.
@@ -23,8 +23,11 @@ from filelock import FileLock
 
 from support.paths import ROOT
 
-PREVIOUS = "85bb729df"
+PREVIOUS = "6ebca81f"
 """The newest commit whose nodes must work beside today's."""
+
+LAST_WITHOUT_TAGS = "85bb729df"
+"""It also lacks links, histories and CometBFT 0.40.1, so most tests of mixed networks run this one."""
 
 FIRST_WITH_TAGS = "92355c00"
 
@@ -35,7 +38,7 @@ installer_of("geth", "bft").install(engine_profile("geth", "bft").default_versio
 """
 
 
-def release_environment(commit: str | None = PREVIOUS) -> dict[str, str]:
+def release_environment(commit: str | None = LAST_WITHOUT_TAGS) -> dict[str, str]:
     """Returns the variables with which a command and the nodes that it starts run that commit's code, in Python and in
     Go. The Python libraries are today's. None stands for this checkout."""
     return {"PYTHONPATH": str(checkout(commit) / "src")} if commit else {}

@@ -24,11 +24,11 @@ FOLDER = Path(__file__).resolve().parent
 sys.path.insert(0, str(FOLDER.parent.parent))
 
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign  # noqa: E402
-from support import cells, old_history  # noqa: E402
+from support import cells, counter, old_history  # noqa: E402
 from support.commands import COMMAND  # noqa: E402
 from support.members import edit_spec, waiting_for  # noqa: E402
 from support.networks import RunningNetwork, destroy, eventually  # noqa: E402
-from support.recorded_ledgers import KEY_SERVICE, Node, start_together  # noqa: E402
+from support.recorded_ledgers import KEY_SERVICE, Node, portable_device, start_together  # noqa: E402
 from support.releases import release_environment  # noqa: E402
 
 _LEFT_OUT = {".state", "LOCK", "LOG", "directory.lock", ".signed.lock"}
@@ -246,13 +246,8 @@ def backups(ledger):
     eventually(lambda: ledger.nodes["insurer"].status["last_backup"], "the first backup", pause=1)
 
 
-def final(ledger):
-    bank, old = ledger.directory("bank"), old_history.RECORDED
-    keys = ("--alloc", old / "public.state", "--tm-key", old / "tm.key")
-    bank.up("-n", "1", "--private", "--member", "bank", "--host", "127.254.3.1", "--link-port", "8447", *keys)
-    bank.on_node("history add", old_history.PUBLIC, old_history.PRIVATE)
-    ledger.nodes["bank"] = Node(bank, 1)
-    insurer, carrier = ledger.join("insurer", "127.254.3.2"), ledger.join("carrier", "127.254.3.3")
+def change_parties_and_void(ledger):
+    bank, insurer, carrier = (node.network for node in ledger.nodes.values())
     ledger.use_wallet(AccountKey.fresh(), "bank", "insurer")
     ledger.create("pair", "carrier", "insurer")
     ledger.create("grown", "bank", "carrier")
@@ -278,12 +273,51 @@ def final(ledger):
         ledger.call(name, "write", 7)
     for name in ("insurer", "carrier"):
         ledger.note(name, "eth_getTransactionReceipt", lost, fields=_RECEIPT)
+
+
+def final(ledger):
+    bank, old = ledger.directory("bank"), old_history.RECORDED
+    keys = ("--alloc", old / "public.state", "--tm-key", old / "tm.key")
+    bank.up("-n", "1", "--private", "--member", "bank", "--host", "127.254.3.1", "--link-port", "8447", *keys)
+    bank.on_node("history add", old_history.PUBLIC, old_history.PRIVATE)
+    ledger.nodes["bank"] = Node(bank, 1)
+    ledger.join("insurer", "127.254.3.2")
+    ledger.join("carrier", "127.254.3.3")
+    change_parties_and_void(ledger)
     ledger.note_state()
     bank.down()
     ledger.leave_waiting("insurer", "carrier")
 
 
-LEDGERS = {groups: "3c8a85f35", members: "8bfc55ee0", recovered: "8bfc55ee0", backups: "85bb729df", final: "83a0cb11"}
+def device(ledger):
+    bank = ledger.found("127.254.4.1", keys={"validator": portable_device()})
+    ledger.join("insurer", "127.254.4.2")
+    ledger.join("carrier", "127.254.4.3")
+    change_parties_and_void(ledger)
+    client, key = ledger.nodes["insurer"].over_http("/private/carrier"), AccountKey.fresh()
+    contract, chain_id, first = counter.deploy(client), int(client("eth_chainId"), 16), client.nonce(key.account)
+    ran, replaced, *pending, later = (
+        counter.signed_add(key, chain_id, first + number, contract, amount)
+        for number, amount in ((0, 1), (1, 100), (1, 1), (2, 1), (3, 1))
+    )
+    client.receipt(client("eth_sendRawTransaction", ran.raw))
+    ledger.note_state()
+    bank.down()
+    for each in (replaced, *pending):
+        client("eth_sendRawTransaction", each.raw)
+    ledger.facts["signed"] = {"account": key.account, "contract": contract, "replaced": replaced.hash}
+    ledger.facts["signed"] |= {"pending": [each.hash for each in pending], "nonce": first + 3, "next": later.raw}
+    ledger.leave_waiting("insurer", "carrier")
+
+
+LEDGERS = {
+    groups: "3c8a85f35",
+    members: "8bfc55ee0",
+    recovered: "8bfc55ee0",
+    backups: "85bb729df",
+    final: "83a0cb11",
+    device: "6ebca81f",
+}
 
 
 def main():
