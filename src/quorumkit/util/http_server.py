@@ -13,6 +13,7 @@ import contextlib
 import functools
 import ipaddress
 import logging
+import os
 import socket
 import ssl
 from collections import OrderedDict
@@ -104,7 +105,8 @@ class LimitedServer:
         """Serves inside the block, at `host` and `port` or on a bound socket. Yields the port (0 for a unix socket).
 
         A server without `names` is one for other nodes, which may know this machine by an IPv6 address. So on 0.0.0.0
-        it listens on all addresses of both kinds, as geth and CometBFT do.
+        it listens on all addresses of both kinds, as geth and CometBFT do. In a pod every server does so, because
+        probes and Services use the pod's first address, which can be of either kind.
 
         Raises:
             OSError: the address is not available.
@@ -126,10 +128,11 @@ class LimitedServer:
         # `start_serving` comes later: if this call served immediately and were cancelled meanwhile, the port would stay
         # in use.
         if sock is None:
+            needs_ipv6 = self._names is None or "KUBERNETES_SERVICE_HOST" in os.environ
             server = await loop.create_server(
                 connected,
                 # Port 0 would give each of the two sockets a port of its own.
-                [ALL_ADDRESSES, "::"] if self._names is None and port and includes_ipv6(host) else host,
+                [ALL_ADDRESSES, "::"] if needs_ipv6 and port and includes_ipv6(host) else host,
                 port or 0,
                 ssl=tls,
                 backlog=_BACKLOG,

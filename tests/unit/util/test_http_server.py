@@ -261,8 +261,18 @@ def test_each_sender_has_its_own_limit_and_old_senders_are_forgotten() -> None:
 
 @pytest.mark.skipif(not can_listen("::1", 0), reason="this machine has no IPv6")
 @pytest.mark.parametrize(
-    ("host", "names", "reached"), [("0.0.0.0", None, 2), ("0.0.0.0", list, 1), ("127.0.0.1", None, 1)]
+    ("host", "names", "is_pod", "reached"),
+    [
+        ("0.0.0.0", None, False, 2),
+        ("0.0.0.0", list, False, 1),
+        ("0.0.0.0", list, True, 2),
+        ("127.0.0.1", None, False, 1),
+        ("127.0.0.1", list, True, 1),
+    ],
 )
-async def test_only_servers_for_other_nodes_add_ipv6(host: str, names, reached: int) -> None:
+async def test_only_pods_and_servers_for_other_nodes_add_ipv6(host, names, is_pod, reached, monkeypatch) -> None:
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    if is_pod:
+        monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "::1")
     async with LimitedServer(hello, BOUNDS, names).listening(host=host, port=free_ports(1)[0]) as port:
         assert sum(not can_listen(address, port) for address in ("127.0.0.1", "::1")) == reached
