@@ -147,8 +147,7 @@ def trust_service_accounts(vault: Vault, namespace: str) -> None:
 @pytest.mark.slow
 @needs_vault
 def test_sealed_member_replaces_its_keys(default_tag: str, members: list[Member], tmp_path: Path) -> None:
-    """The bank's token for Vault is in a Secret, and the insurer logs in with its service account. Vault listens on the
-    address of the cluster's node, which must be this machine."""
+    """The bank's token for Vault is in a Secret, and the insurer logs in with its service account."""
     bank, insurer = members
     host = bank.this_machine()
 

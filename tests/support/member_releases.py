@@ -3,12 +3,25 @@
 from __future__ import annotations
 
 import json
+import socket
+from ipaddress import ip_address, ip_interface
 from typing import Any
 
 import psutil
 import pytest
 
 from support.cluster import CHART, Release, command, eventually
+
+
+def address_beside(node: list[str]) -> str | None:
+    """Returns this machine's IPv4 address for a cluster's node with these addresses: the node's own, or the gateway of
+    its Docker network if it is a container, as with kind."""
+    for name, addresses in psutil.net_if_addrs().items():
+        for each in (each for each in addresses if each.family == socket.AF_INET):
+            subnet = ip_interface(f"{each.address}/{each.netmask if name.startswith('br-') else 32}").network
+            if any(ip_address(address) in subnet for address in node):
+                return each.address
+    return None
 
 
 class Member(Release):
@@ -35,10 +48,8 @@ class Member(Release):
     def this_machine(self) -> str:
         """Returns the address at which pods reach the test's servers. Skips the test if the cluster is elsewhere."""
         path = "jsonpath={.items[0].status.addresses[?(@.type=='InternalIP')].address}"
-        host = self.kubectl("get", "nodes", "-o", path)
-        if host not in {each.address for addresses in psutil.net_if_addrs().values() for each in addresses}:
-            pytest.skip("the cluster's node is not this machine")
-        return host
+        host = address_beside(self.kubectl("get", "nodes", "-o", path).split())
+        return host or pytest.skip("the cluster's node is neither this machine nor a container on it")
 
     def quorumkit(self, *words: str, code: int | None = 0) -> str:
         return self.kubectl("exec", f"{self.name}-0", "--", "quorumkit", *words, code=code)
