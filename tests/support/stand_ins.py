@@ -12,6 +12,9 @@ PROGRAMS = (
     *("node", "npm", "npx"),
 )
 
+_OPTIONAL = "docker version --format={{json .}}"
+"""Code that writes a Compose project asks this, and assumes the usual engine if the question fails."""
+
 
 class StandIns:
     """Scripts that record their call and fail.
@@ -47,4 +50,4 @@ class StandIns:
             return []
         calls = self._record.read_text(errors="replace").splitlines()
         self._record.unlink()
-        return calls
+        return [call for call in calls if call != _OPTIONAL]

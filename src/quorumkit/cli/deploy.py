@@ -55,7 +55,7 @@ def systemd(directory: NetworkDirectory, as_json: bool) -> None:
     if spec.runtime in _RESTARTED_BY:
         raise UsageError(
             f"{directory.path}: {_RESTARTED_BY[spec.runtime]} starts this network after a reboot",
-            hint="a unit is needed only with runtime process",
+            hint="a unit is needed only with runtime process; with Podman, run `up` after a reboot",
         )
     platform = open_platform(directory, spec)
     is_single = isinstance(platform, SingleNodePlatform) and platform.launch()

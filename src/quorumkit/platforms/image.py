@@ -16,7 +16,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from importlib import metadata
 from importlib.resources import as_file, files
@@ -30,6 +30,7 @@ from quorumkit.engines.base import Binary
 from quorumkit.engines.binaries import GoModule, go_modules
 from quorumkit.errors import RuntimeUnavailableError
 from quorumkit.model.engine import EngineProfile
+from quorumkit.platforms.container_engine import ask_engine
 from quorumkit.util.commands import docker, ensure_image, inspect_image, not_on_path, refusal
 from quorumkit.util.commit import COMMIT_NAME, find_commit
 from quorumkit.util.files import cache_directory, remove_tree, to_json, write_atomic
@@ -55,6 +56,7 @@ _IMAGE_PYTHON = {"python_version": PYTHON, "python_full_version": f"{PYTHON}.0",
 _LEFT_OUT = {"pip", "pygments"}
 """pip is not needed, as the packages are installed already; pygments only colours source code for rich."""
 _REPOSITORY = "quorumkit/node"
+_REPLACED = "quorumkit/replaced"
 _NOT_IN_IMAGE = shutil.ignore_patterns("__pycache__", "*.pyc", "*_test.go", "testdata", "chart", COMMIT_NAME)
 _NEWEST_GLIBC = 36  # Debian 12's is 2.36
 
@@ -182,11 +184,23 @@ def build_image(
         raise RuntimeUnavailableError(
             f"{tag}: the image was built, but Docker does not list it", hint="see `docker images`"
         )
-    if present and present.id != image.id:
-        # Remove the image that had this tag before, unless it has another tag or containers.
-        with contextlib.suppress(RuntimeUnavailableError):
-            docker("image", "prune", "--force", "--filter", f"label={INPUTS_LABEL}={present.inputs}")
     return image
+
+
+@contextlib.contextmanager
+def _keeping_while_in_use(replaced: Image | None) -> Iterator[None]:
+    """Gives an image a second name before a build takes its tag. Docker's containerd store would drop it, although a
+    failed upgrade goes back to it. Afterwards, removes all such names whose images have no containers."""
+    if replaced:
+        docker("tag", replaced.id, f"{_REPLACED}:{replaced.id.removeprefix('sha256:')[:12]}")
+    try:
+        yield
+    finally:
+        with contextlib.suppress(RuntimeUnavailableError):  # the next build tries again
+            names = docker("image", "ls", "--format={{.Repository}}:{{.Tag}}", _REPLACED).split()
+            for name in (name for name in names if f"{_REPLACED}:" in name):  # Podman lists an image's other names too
+                if not docker("ps", "--all", "--quiet", f"--filter=ancestor={name.rpartition(':')[2]}").strip():
+                    docker("image", "rm", name)
 
 
 def inputs_digest(binary: Binary, base: str) -> str:
@@ -217,25 +231,31 @@ def _build(
     command += [argument for name, value in labels.items() for argument in ("--label", f"{name}={value}")]
     command += [argument for name in _PROXIES if os.environ.get(name) for argument in ("--build-arg", name)]
     command += ["--no-cache"] if again else []
+    # On Podman, Docker's buildx would build in a container, which neither sees local images nor stores the new one.
+    builder = {"DOCKER_BUILDKIT": "0"} if ask_engine().is_podman else {"BUILDKIT_PROGRESS": "plain"}
     task = f"building the image {tag}"
     progress(task)
     output: list[str] = []
     try:
-        with subprocess.Popen(
-            [*command, str(context)],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            encoding="utf-8",
-            errors="replace",
-            env=os.environ | {"BUILDKIT_PROGRESS": "plain"},
-        ) as process:
+        with (
+            _keeping_while_in_use(find_image(tag)),
+            subprocess.Popen(
+                [*command, str(context)],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                encoding="utf-8",
+                errors="replace",
+                env=os.environ | builder,
+            ) as process,
+        ):
             assert process.stdout is not None
             try:
                 for line in process.stdout:
                     output = [*output[-40:], line]
-                    # "Step 3/9 : RUN …" of the classic builder, "#7 [assemble 2/4] RUN …" of BuildKit
-                    if step := re.match(r"(?:Step |#\d+ \[[a-z]* *)(\d+)/(\d+)", line):
+                    # "Step 3/9 : RUN …" of the classic builder, "#7 [assemble 2/4] RUN …" of BuildKit,
+                    # "[1/2] STEP 2/4: RUN …" of Podman
+                    if step := re.match(r"(?:Step |#\d+ \[[a-z]* *|\[\d/\d\] STEP )(\d+)/(\d+)", line):
                         progress(task, int(step[1]), int(step[2]))
             except BaseException:
                 process.terminate()

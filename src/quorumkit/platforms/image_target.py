@@ -14,21 +14,19 @@ from quorumkit.engines.binaries import GoInstaller, installer_for
 from quorumkit.engines.go_program import GO_ARCHITECTURES, is_this_machine
 from quorumkit.errors import EngineError, RuntimeUnavailableError
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.util.commands import docker
+from quorumkit.platforms.container_engine import ContainerEngine, ask_engine
 from quorumkit.util.reporting import Progress
 
 _MACHINES = {architecture: machine for machine, architecture in GO_ARCHITECTURES.items()}
 
 
-def image_machine() -> str:
-    """Returns the processor that Docker builds images for, such as `aarch64`.
+def image_machine(engine: ContainerEngine | None = None) -> str:
+    """Returns the processor that Docker builds images for, such as `aarch64`. Asks the engine unless it is given.
 
     Raises:
         RuntimeUnavailableError: the Docker engine does not answer, or does not run Linux containers.
     """
-    platform = os.environ.get("DOCKER_DEFAULT_PLATFORM") or docker(
-        "version", "--format={{.Server.Os}}/{{.Server.Arch}}"
-    )
+    platform = os.environ.get("DOCKER_DEFAULT_PLATFORM") or (engine or ask_engine()).platform
     system, _, rest = platform.strip().lower().partition("/")
     architecture = rest.partition("/")[0]
     if system != "linux" or not architecture:

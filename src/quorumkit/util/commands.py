@@ -18,13 +18,13 @@ from typing import Any
 from quorumkit.errors import RuntimeUnavailableError
 from quorumkit.util.reporting import Progress
 
-_TIMEOUT = 120.0
+COMMAND_TIMEOUT = 120.0
 QUICK_TIMEOUT = 15.0
 """Seconds for a quick query while a user waits."""
 _PULL_TIMEOUT = 1800.0
 
 
-def docker(*arguments: str, timeout: float = _TIMEOUT, directory: Path | None = None) -> str:
+def docker(*arguments: str, timeout: float = COMMAND_TIMEOUT, directory: Path | None = None) -> str:
     """Runs a docker command and returns its standard output.
 
     Raises:
@@ -34,7 +34,7 @@ def docker(*arguments: str, timeout: float = _TIMEOUT, directory: Path | None = 
 
 
 def run(
-    command: Sequence[str], *, timeout: float = _TIMEOUT, directory: Path | None = None, merged: bool = False
+    command: Sequence[str], *, timeout: float = COMMAND_TIMEOUT, directory: Path | None = None, merged: bool = False
 ) -> str:
     """Like `docker`, for any command. `merged` adds standard error to the output."""
     try:
@@ -99,13 +99,14 @@ _KNOWN_ERRORS = (
         # client/request.go, doRequest
         r"permission denied while trying to connect|docker\.sock.*permission denied",
         "no permission to use the Docker daemon's socket",
-        "add yourself to the `docker` group and log in again, or use rootless Docker",
+        "add yourself to the `docker` group and log in again, or use rootless Docker or Podman",
     ),
     (
-        # client/errors.go, errConnectionFailed
-        r"cannot connect to the docker daemon|is the docker daemon running",
+        # client/errors.go, errConnectionFailed; the last text is that of Docker 29
+        r"cannot connect to the docker daemon|is the docker daemon running|failed to connect to the docker API",
         "the Docker daemon is not running, or DOCKER_HOST points elsewhere",
-        "start it: systemctl start docker",
+        "start it: systemctl start docker. Without root, start your user's `docker` or `podman.socket`, and set "
+        "DOCKER_HOST to its socket",
     ),
     (
         # libnetwork/ipamapi/contract.go, ErrPoolOverlap
@@ -114,8 +115,8 @@ _KNOWN_ERRORS = (
         "`docker network ls` shows them; change compose.subnet in quorumkit.yaml, then `quorumkit init`",
     ),
     (
-        # daemon/images/image.go, ErrImageDoesNotExist; distribution/errors.go, notFoundError
-        r"no such image|pull access denied|manifest unknown|manifest for .* not found",
+        # daemon/images/image.go, ErrImageDoesNotExist; distribution/errors.go, notFoundError; the last is Podman's
+        r"no such image|pull access denied|manifest unknown|manifest for .* not found|image not known",
         _IMAGE_MISSING,
         "build it: quorumkit image build --dir DIR",
     ),
@@ -125,6 +126,12 @@ _KNOWN_ERRORS = (
         "a port is in use: {line}",
         "run quorumkit down, then quorumkit up: it chooses other ports for nodes. "
         "For the gateway and the dashboard, change ports.gateway and ports.dashboard",
+    ),
+    (
+        # github.com/docker/compose/issues/11742
+        r"KeyError: 'ContainerConfig'",
+        "docker-compose 1.29 cannot recreate containers on this version of Docker",
+        "install the Compose plugin (docker-compose-plugin), and run the command again",
     ),
 )
 """Docker's errors that users can resolve: pattern, message and hint. A failed command always exits with code 1, and
@@ -157,9 +164,7 @@ def compose_command() -> tuple[str, ...]:
     if shutil.which("docker-compose"):
         return ("docker-compose",)
     missing = "Docker is not on PATH" if not shutil.which("docker") else "Docker has no Compose plugin"
-    raise RuntimeUnavailableError(
-        missing, hint="install Docker Engine with the Compose plugin (docker-compose-plugin), or docker-compose 1.29"
-    )
+    raise RuntimeUnavailableError(missing, hint=_INSTALL["docker"])
 
 
 # Environment variables through which users can pass secrets to a command.
@@ -183,7 +188,8 @@ def without_secrets(environment: Mapping[str, str]) -> dict[str, str]:
 _INSTALL = {
     "kubectl": "install kubectl: https://kubernetes.io/docs/tasks/tools/",
     "helm": "install Helm: https://helm.sh/docs/intro/install/",
-    "docker": "install Docker Engine with the Compose plugin; see `quorumkit doctor`",
+    "docker": "install Docker Engine with the Compose plugin (docker-compose-plugin), or Podman with podman-docker and "
+    "docker-compose 2 or newer",
 }
 
 

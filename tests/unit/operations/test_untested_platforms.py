@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import platform
-import shutil
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -31,27 +29,6 @@ def test_untested_machine_is_reported(machine: str, monkeypatch: pytest.MonkeyPa
 def test_newer_python_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tested, "NEWEST_PYTHON", (3, 10))
     assert "newer than the newest tested (3.10)" in subjects()["python"]
-
-
-def program(folder: Path, name: str) -> Path:
-    path = folder / name
-    path.write_text("#!/bin/sh\nexit 1\n")
-    path.chmod(0o755)
-    return path
-
-
-def test_doctor_reports_podman_without_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PATH", str(tmp_path))
-    assert tested.podman() is None
-    podman = program(tmp_path, "podman")
-    reported = tested.podman()
-    assert reported and reported[0] == f"{podman}: not tested in place of Docker"
-    (tmp_path / "docker").symlink_to(podman)
-    assert tested.podman() is not None
-    assert "podman" in [finding.subject for finding in tested._containers()]
-    (tmp_path / "docker").unlink()
-    program(tmp_path, "docker")
-    assert shutil.which("docker") and tested.podman() is None
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ import pytest
 from quorumkit.errors import EngineError, RuntimeUnavailableError
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.platforms import image_target
+from quorumkit.platforms.container_engine import ContainerEngine
 from quorumkit.util.reporting import silent
 
 SPEC = parse_spec({"name": "bank"})
@@ -44,9 +45,9 @@ def targets(machine: str) -> set[str]:
     return {each.path.read_text().strip() for each in (binary, *binary.helpers.values())}
 
 
-@pytest.mark.parametrize(("engine", "machine"), [("linux/amd64\n", "x86_64"), ("linux/arm64\n", "aarch64")])
+@pytest.mark.parametrize(("engine", "machine"), [("linux/amd64", "x86_64"), ("linux/arm64", "aarch64")])
 def test_machine_is_that_of_the_docker_engine(engine: str, machine: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(image_target, "docker", lambda *_: engine)
+    monkeypatch.setattr(image_target, "ask_engine", lambda: ContainerEngine(platform=engine))
     assert image_target.image_machine() == machine
 
 
@@ -56,7 +57,7 @@ def test_default_platform_takes_precedence(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_windows_containers_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(image_target, "docker", lambda *_: "windows/amd64")
+    monkeypatch.setattr(image_target, "ask_engine", lambda: ContainerEngine(platform="windows/amd64"))
     with pytest.raises(RuntimeUnavailableError, match="windows/amd64"):
         image_target.image_machine()
 

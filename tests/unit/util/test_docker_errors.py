@@ -11,6 +11,14 @@ from quorumkit.util.commands import compose_command, inspect_image, refusal, run
 
 SEEN = [
     (
+        "failed to connect to the docker API at unix:///nowhere.sock; check if the path is correct and if the daemon "
+        "is running: dial unix /nowhere.sock: connect: no such file or directory",
+        "daemon is not running",
+        "podman.socket",
+    ),
+    ("Error: inspecting object: quorumkit/node:1: image not known", "image is missing", "quorumkit image build"),
+    ("KeyError: 'ContainerConfig'", "1.29 cannot recreate", "docker-compose-plugin"),
+    (
         "permission denied while trying to connect to the Docker daemon socket at unix:///var/run/docker.sock: Get "
         '"http://%2Fvar%2Frun%2Fdocker.sock/v1.41/containers/json": dial unix /var/run/docker.sock: connect: '
         "permission denied",
@@ -104,4 +112,4 @@ def test_missing_compose_is_reported(names: list[str], message: str, programs: C
         programs(name, 1)
     with pytest.raises(RuntimeUnavailableError, match=message) as error:
         compose_command()
-    assert "docker-compose" in str(error.value.hint)
+    assert "docker-compose-plugin" in str(error.value.hint) and "1.29" not in str(error.value.hint)

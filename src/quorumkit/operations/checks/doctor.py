@@ -22,6 +22,7 @@ from ruamel.yaml.error import YAMLError
 from quorumkit.engines.base import installer_of
 from quorumkit.errors import QuorumkitError, RuntimeUnavailableError
 from quorumkit.model.directory import NetworkDirectory, not_running
+from quorumkit.model.directory_owner import user_name
 from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
 from quorumkit.model.health import clock_problem
 from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory
@@ -29,6 +30,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_edits import with_last_runtime
 from quorumkit.operations.network import load_network
+from quorumkit.platforms.container_engine import NO_LIMITS, ContainerEngine, ask_engine
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import cache_directory
 from quorumkit.util.reporting import Finding
@@ -43,6 +45,8 @@ _NOT_SYNCHRONISED = 5
 _CLUSTER_TIMEOUT = 10.0  # seconds
 _SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 """With this file, kubectl in a pod needs no kubeconfig."""
+_LINGERING = Path("/var/lib/systemd/linger")
+"""Has a file for each user whose services run without a login."""
 OLDEST_KUBERNETES = (1, 28)
 OLDEST_COMPOSE = (1, 29)
 
@@ -79,7 +83,7 @@ def run_checks(statuses: Sequence[NodeStatus] = (), *, only_for: NetworkSpec | N
     return [
         *_untested(),
         *(_python(), *engines, _java(), _disk(), _memory(), _open_files(), *_clock(statuses)),
-        *(_containers() if runtimes & {"compose", "kubernetes"} else ()),  # Docker builds the pods' image too
+        *(_containers(only_for) if runtimes & {"compose", "kubernetes"} else ()),  # Docker builds the pods' image too
         *(_kubernetes(only_for.kubernetes.context if only_for else None) if "kubernetes" in runtimes else ()),
     ]
 
@@ -193,21 +197,39 @@ def _clock(statuses: Sequence[NodeStatus]) -> list[Finding]:
     return [Finding("clock", "ok", "synchronised with a time server")]
 
 
-def _containers() -> list[Finding]:
-    """Checks the needs of the `compose` runtime. Findings are notes only, as processes do not need them."""
-    from quorumkit.util.commands import QUICK_TIMEOUT, docker
+def _containers(spec: NetworkSpec | None = None) -> list[Finding]:
+    """Checks the needs of the `compose` runtime. Findings are notes, as processes do not need them, unless the engine
+    cannot run the containers of this network."""
+    from quorumkit.util.commands import QUICK_TIMEOUT
 
     try:
-        version = docker("version", "--format", "{{.Server.Version}}", timeout=QUICK_TIMEOUT).strip()
+        engine = ask_engine(timeout=QUICK_TIMEOUT)
     except RuntimeUnavailableError as error:
-        found = [Finding("docker", "note", f"{error.message}: no `compose` runtime", error.hint), _compose()]
-        return [*found, *_podman()]
-    return [Finding("docker", "ok", f"engine {version} answers"), _compose(), _image(), *_proxy(), *_podman()]
+        return [Finding("docker", "note", f"{error.message}: no `compose` runtime", error.hint), _compose()]
+    return [_container_engine(engine, spec), *_container_notes(engine), _compose(), _image(), *_proxy()]
 
 
-def _podman() -> list[Finding]:
-    found = podman()
-    return [Finding("podman", "note", *found)] if found else []
+def _container_engine(engine: ContainerEngine, spec: NetworkSpec | None) -> Finding:
+    try:
+        if spec and spec.runtime == "compose":
+            engine.check(spec)
+    except RuntimeUnavailableError as error:
+        return Finding("docker", "missing", error.message, error.hint)
+    if spec is None and not engine.has_host_network:
+        return Finding(
+            "docker", "note", f"{engine} answers, but cannot run a member's node", "give members the runtime `process`"
+        )
+    return Finding("docker", "ok", f"{engine} answers")
+
+
+def _container_notes(engine: ContainerEngine) -> Iterable[Finding]:
+    if not engine.enforces_limits:
+        yield Finding("container limits", "note", *NO_LIMITS)
+    if engine.is_rootless and not engine.is_in_virtual_machine and not (_LINGERING / user_name(os.getuid())).exists():
+        yield Finding("logout", "note", "systemd stops your containers when you log out", "loginctl enable-linger")
+    if engine.is_podman:
+        advice = "run `up` for each network after a reboot"
+        yield Finding("podman", "note", "it has no daemon that starts the containers after a reboot", advice)
 
 
 def _proxy() -> list[Finding]:
@@ -237,6 +259,9 @@ def _compose() -> Finding:
     numbers = tuple(int(number) for number in re.findall(r"\d+", version)[:2])
     if numbers < OLDEST_COMPOSE:
         return Finding("compose", "note", f"{text}: too old", "install the docker-compose-plugin package")
+    if numbers < (2,):
+        text += ": cannot recreate containers on current engines, as upgrades need"
+        return Finding("compose", "note", text, "install the docker-compose-plugin package")
     return Finding("compose", "ok", text)
 
 
@@ -337,18 +362,6 @@ def untested() -> list[tuple[str, str, str]]:
             ("python", f"{platform.python_version()}: newer than the newest tested ({newest})", "it may well work")
         )
     return found
-
-
-def podman() -> tuple[str, str] | None:
-    """Returns a note if Podman is installed in place of Docker."""
-    docker = shutil.which("docker")
-    here = shutil.which("podman")
-    if here is None or (docker is not None and os.path.realpath(docker) != os.path.realpath(here)):
-        return None
-    return (
-        f"{here}: not tested in place of Docker",
-        "install Docker Engine; with Podman's socket as DOCKER_HOST and docker-compose it may work",
-    )
 
 
 def unreachable_proxy(environment: Mapping[str, str]) -> str | None:

@@ -41,6 +41,7 @@ from quorumkit.operations.lifecycle.requested_spec import check_request, with_bi
 from quorumkit.operations.lifecycle.up import start_network
 from quorumkit.operations.other_chains import connect_back
 from quorumkit.operations.waiting import wait_until_status
+from quorumkit.platforms.container_engine import expected_engine
 from quorumkit.platforms.identities import JOIN_SECRET
 from quorumkit.platforms.member_ports import member_ports
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
@@ -212,6 +213,8 @@ def _enter(directory: NetworkDirectory, invitation: Invitation, own: OwnSettings
         """Refuses what does not fit the network, while the invitation is still unused."""
         spec = _spec(offer, own)
         check_link(spec, spec.link)
+        if spec.runtime == "compose":
+            expected_engine().check(spec)
         if own.keys:
             own.keys.check_fit(spec)
         _bring_state(directory, spec, own.state)

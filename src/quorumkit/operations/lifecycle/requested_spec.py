@@ -18,6 +18,7 @@ from quorumkit.model.directory import (
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec, parse_spec, with_fields
 from quorumkit.operations.exports.alloc import without_own
+from quorumkit.platforms.container_engine import expected_engine
 from quorumkit.util.reporting import one_line
 
 _EMPTY_BLOCK_PERIOD = 60
@@ -61,6 +62,8 @@ def requested_spec(
     taken = {account.lower() for account in fields.get("genesis.alloc") or ()}
     usual = {"genesis.predeploys": tuple(name for name in USUAL if predeploys()[name].address.lower() not in taken)}
     spec = parse_spec(with_fields(name, {**usual, **fields, **manager}), source="the options given")
+    if spec.runtime == "compose":
+        spec = _for_container_engine(spec)
     if spec.member:  # a shared network lasts for years, and each empty block takes room
         with contextlib.suppress(SpecError):  # other consensus kinds have no such setting
             spec = changed_spec(spec, {"consensus.empty_block_period": _EMPTY_BLOCK_PERIOD})
@@ -70,6 +73,20 @@ def requested_spec(
     if spec.transaction_manager is not None and spec.transaction_manager.binary is not None:
         manager_of(spec.transaction_manager.kind).find(override=Path(spec.transaction_manager.binary))
     return with_binary(spec, binary)
+
+
+def _for_container_engine(spec: NetworkSpec) -> NetworkSpec:
+    """Gives the nodes volumes if their containers run in a virtual machine, whose shared folders have no sockets.
+
+    Raises:
+        RuntimeUnavailableError: the container engine cannot run the network.
+    """
+    engine = expected_engine()
+    if engine.is_in_virtual_machine:
+        with contextlib.suppress(SpecError):  # some networks need generated keys, and are refused below
+            spec = changed_spec(spec, {"identities": "exchanged"})
+    engine.check(spec)
+    return spec
 
 
 def _for_founder(fields: Mapping[str, Any]) -> Mapping[str, Any]:

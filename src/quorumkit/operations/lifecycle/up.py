@@ -143,7 +143,7 @@ def _start(
         statuses, restart, verification = asyncio.run(work)
     finally:
         work.close()  # prevents Python's warning if Ctrl-C came before the event loop ran
-    changed += outdated_nodes(directory, spec, statuses) or _outdated_images(network)
+    changed += outdated_nodes(directory, spec, statuses) or _notes_on_containers(network)
     changed += undenied_pods(directory, spec, statuses)
     return StartResult(statuses, verification, changed, changed_urls(before, statuses, spec), restart)
 
@@ -208,19 +208,17 @@ def outdated_nodes(directory: NetworkDirectory, spec: NetworkSpec, statuses: Seq
     ]
 
 
-def _outdated_images(network: OpenNetwork) -> list[str]:
+def _notes_on_containers(network: OpenNetwork) -> list[str]:
     if network.spec.runtime != "compose":
         return []
     from quorumkit.platforms.compose.platform import ComposePlatform
 
     platform = network.platform
-    names = asyncio.run(platform.with_other_image()) if isinstance(platform, ComposePlatform) else []
-    command = "quorumkit upgrade"
-    return (
-        [f"{', '.join(sorted(names))}: still the previous image; to change one node at a time: {command}"]
-        if names
-        else []
-    )
+    if not isinstance(platform, ComposePlatform):
+        return []
+    names = ", ".join(sorted(asyncio.run(platform.with_other_image())))
+    outdated = [f"{names}: still the previous image; to change one node at a time: quorumkit upgrade"] if names else []
+    return [*outdated, *platform.ignored_limits()]
 
 
 async def _complete(

@@ -74,7 +74,10 @@ class MemberComposePlatform(ComposePlatform):
             if mark:
                 chown_tree(mark.parent, uid, gid)
         ports, image = member_ports(self._spec, self._node).arguments, images.get(name, self._image)
-        files = render_member_compose(self._spec, name, ports, image=image, user=f"{uid}:{gid}", secret=secret.name)
+        user, selinux = self._container_engine.user_for((uid, gid)), self._container_engine.needs_labels
+        files = render_member_compose(
+            self._spec, name, ports, image=image, user=user, secret=secret.name, selinux=selinux
+        )
         write_project(self._directory.path, files, (uid, gid))
 
     def _write_build(self, names: Sequence[str], build: ClientBuild, images: Mapping[str, str]) -> None:

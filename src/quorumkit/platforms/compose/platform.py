@@ -8,7 +8,7 @@ import os
 import re
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 
 from quorumkit.engines.base import engine_of
@@ -45,6 +45,7 @@ from quorumkit.platforms.compose.volumes import (
     rendered_unlabelled,
     volume_command,
 )
+from quorumkit.platforms.container_engine import NO_LIMITS, ContainerEngine, ask_engine, expected_engine
 from quorumkit.platforms.copies import check_no_copy_uses
 from quorumkit.platforms.identities import ensure_join_secret, has_node_records
 from quorumkit.platforms.image import build_image, find_image, image_tag, is_of_first_release
@@ -86,6 +87,10 @@ class ComposePlatform:
         node_path = None if self._exchanged else "/node"
         self.terms = PlatformTerms("container", "`quorumkit logs NODE`", CONTAINERS_POLL, node_path)
 
+    @cached_property
+    def _container_engine(self) -> ContainerEngine:
+        return expected_engine()
+
     # Prepare.
 
     def install(self, progress: Progress | None) -> ClientBuild:
@@ -98,6 +103,8 @@ class ComposePlatform:
 
     def _install(self, progress: Progress) -> None:
         compose_command()
+        self._container_engine = ask_engine()
+        self._container_engine.check(self._spec)
         manager = self._spec.transaction_manager
         if image := manager_of(manager.kind).image(manager) if manager else None:
             ensure_image(
@@ -108,7 +115,7 @@ class ComposePlatform:
                 hint="load it with `docker load`, or set transaction_manager.image to another image",
             )
         if not self._spec.compose.image:
-            machine = image_machine()
+            machine = image_machine(self._container_engine)
             binary = install_clients(self._spec, machine, self._binary, progress)
             build_image(self._image, self._engine, binary, progress, machine=machine)
         elif find_image(self._image) is None:
@@ -204,12 +211,14 @@ class ComposePlatform:
         """`images` are the images of nodes that do not run the spec's image, by node."""
         owned = self._directory.nodes if network else ensure_join_secret(self._directory.path)
         uid, gid = container_user(owned)
-        user = f"{uid}:{gid}"
+        user, selinux = self._container_engine.user_for((uid, gid)), self._container_engine.needs_labels
         if network:
             if os.geteuid() == 0 and self._directory.nodes.stat().st_uid == 0:
                 for node in network.nodes:
                     chown_tree(self._directory.node(node.name), uid, gid)
-            files = render_compose(network, image=self._image, user=user, subnet=self._subnet.choose(), images=images)
+            files = render_compose(
+                network, image=self._image, user=user, subnet=self._subnet.choose(), images=images, selinux=selinux
+            )
         else:
             if os.geteuid() == 0:
                 os.chown(owned, uid, gid)
@@ -225,6 +234,7 @@ class ComposePlatform:
                 unlabelled=found.unlabelled if found else rendered_unlabelled(self._directory.compose),
                 images=images,
                 agreed=self._agreed(is_running=found is not None and found.running),
+                selinux=selinux,
             )
         if needs_operator_key(self._spec) and not (path := self._directory.path / OPERATOR_KEY_FILE).exists():
             write_atomic(path, f"{OPERATOR_KEY_VARIABLE}={new_secret()[0]}\n".encode(), mode=SECRET_MODE)
@@ -307,6 +317,11 @@ class ComposePlatform:
                 await self.stop(None, progress)
             raise
         return not before
+
+    def ignored_limits(self) -> list[str]:
+        """Returns a message if the user has chosen limits that the container engine ignores."""
+        chosen = self._spec.compose.model_dump(include={"memory", "pids"}, exclude_defaults=True)
+        return [": ".join(NO_LIMITS)] if chosen and not self._container_engine.enforces_limits else []
 
     async def with_other_image(self) -> list[str]:
         """Returns the working nodes that keep another image than the spec's. A single node does not keep it."""
@@ -423,7 +438,7 @@ class ComposePlatform:
         if not self._exchanged:
             return {name: Storage(self._directory.node(name)) for name in names}
         if create:
-            user = "{}:{}".format(*container_user(ensure_join_secret(self._directory.path)))
+            user = self._container_engine.user_for(container_user(ensure_join_secret(self._directory.path)))
             network_id = ensure_network_id(self._directory.path)
             volumes = {name: make_volume(self._project.name, name, network_id) for name in names}
         else:

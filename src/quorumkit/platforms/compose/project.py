@@ -321,12 +321,18 @@ def docker_subnets() -> dict[str, Subnet]:
         if names:
             networks = json.loads(docker("network", "inspect", *names))
             return {
-                network["Name"]: Subnet(config["Subnet"])
+                network.get("Name") or network["name"]: Subnet(subnet)
                 for network in networks
-                for config in network["IPAM"]["Config"] or []
-                if ":" not in config.get("Subnet", ":")
+                for subnet in _subnets_of(network)
+                if subnet and ":" not in subnet
             }
     return {}
+
+
+def _subnets_of(network: Mapping[str, Any]) -> list[str | None]:
+    if "IPAM" in network:
+        return [each.get("Subnet") for each in network["IPAM"]["Config"] or ()]
+    return [each["subnet"] for each in network.get("subnets") or ()]  # the format of Podman's own command
 
 
 # Compose identifies projects by name only, and two networks may have the same name.

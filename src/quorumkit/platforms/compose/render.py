@@ -33,6 +33,7 @@ from quorumkit.platforms.addons import (
     monitoring_files,
     monitoring_services,
 )
+from quorumkit.platforms.compose.selinux import with_labels
 from quorumkit.platforms.founder import is_sole_founder
 from quorumkit.platforms.ports import HEALTH_PORT, RPC_PORT
 from quorumkit.util.addresses import Endpoint, HttpUrl
@@ -49,10 +50,17 @@ _CONFIG_LABEL = "org.quorumkit.configuration"
 
 
 def render_compose(
-    network: Network, *, image: str, user: str, subnet: str, images: Mapping[str, str] | None = None
+    network: Network,
+    *,
+    image: str,
+    user: str,
+    subnet: str,
+    images: Mapping[str, str] | None = None,
+    selinux: bool = False,
 ) -> dict[str, bytes]:
     """Returns `compose.yaml`, `.env` and the files of optional services, by path below the network directory. `user` is
-    UID:GID of the nodes' files. `images` are the images of nodes that do not run `image`, by name."""
+    UID:GID of the nodes' files, as containers see them. `images` are the images of nodes that do not run `image`, by
+    name. `selinux` has the engine label the mounted files."""
     spec = network.spec
     networks = {"quorum": {"ipam": {"config": [{"subnet": subnet}]}}}
     services = {node.name: _own_image(images, node.name) | _service(node, spec) for node in network.nodes}
@@ -67,7 +75,7 @@ def render_compose(
         shared["x-node"]["environment"] = shared["x-node"].get("environment", {}) | _credentials(spec)
     names = [node.name for node in network.nodes]
     services |= _optional_services(spec, image, user, names)
-    return _files(spec, {**shared, "services": services, "networks": networks}, names)
+    return _files(spec, {**shared, "services": services, "networks": networks}, names, selinux=selinux)
 
 
 def manager_service(name: str) -> str:
@@ -99,6 +107,7 @@ def render_exchanged_compose(
     unlabelled: Collection[str] = (),
     images: Mapping[str, str] | None = None,
     agreed: int | None = None,
+    selinux: bool = False,
 ) -> dict[str, bytes]:
     """Returns the Compose project for nodes that generate their own keys. Each node has its own volume, and gets only
     the spec and the join secret (`secret`, a file in the network directory). Nodes find each other by service name.
@@ -143,11 +152,11 @@ def render_exchanged_compose(
         "networks": {"quorum": {}},
         **({AGREED_FIELD: agreed} if agreed else {}),
     }
-    return _files(spec, project, names)
+    return _files(spec, project, names, selinux=selinux)
 
 
 def render_member_compose(
-    spec: NetworkSpec, name: str, ports: Sequence[str], *, image: str, user: str, secret: str
+    spec: NetworkSpec, name: str, ports: Sequence[str], *, image: str, user: str, secret: str, selinux: bool = False
 ) -> dict[str, bytes]:
     """Returns the Compose project for a member's one node `name`; `ports` are the options of `node run` that set its
     ports. The container uses the machine's network, so the node has the same addresses as it would have as a process,
@@ -173,7 +182,7 @@ def render_member_compose(
         service["volumes"].append(f"./{mark.parent}:/{mark.parent}")
         service["environment"] = {**service.get("environment", {}), "QUORUMKIT_FOUNDED": f"/{mark}"}
     secrets = {"join-secret": {"file": f"./{secret}"}, "spec": {"file": f"./{SPEC_NAME}"}}
-    return _files(spec, {"x-node": shared, "services": {name: service}, "secrets": secrets}, [name])
+    return _files(spec, {"x-node": shared, "services": {name: service}, "secrets": secrets}, [name], selinux=selinux)
 
 
 def project_name(spec: NetworkSpec) -> str:
@@ -326,14 +335,14 @@ def _logging() -> dict[str, Any]:
     return {"driver": "json-file", "options": {"max-size": "20m", "max-file": _quoted("5")}}
 
 
-def _files(spec: NetworkSpec, project: Mapping[str, Any], names: Sequence[str]) -> dict[str, bytes]:
+def _files(spec: NetworkSpec, project: Mapping[str, Any], names: Sequence[str], *, selinux: bool) -> dict[str, bytes]:
     from ruamel.yaml import YAML
 
     yaml = YAML()
     yaml.indent(mapping=2, sequence=4, offset=2)
     yaml.width = 200
     text = io.StringIO()
-    yaml.dump(_with_anchors(project), text)
+    yaml.dump(_with_anchors(with_labels(project) if selinux else project), text)
     head = (
         f"# {spec.name}: rendered from quorumkit.yaml; edit that instead, then `quorumkit init`.\n"
         "# The project's name is in .env, as docker-compose 1.29 cannot read it from here.\n"
@@ -410,7 +419,7 @@ def _with_anchors(project: Mapping[str, Any]) -> Any:
     return CommentedMap({**project, **shared, "services": services})
 
 
-# Ownership of files that containers must read. Containers never run as root.
+# Ownership of files that containers must read. Containers never run as this machine's root.
 
 
 IMAGE_USER = 10001

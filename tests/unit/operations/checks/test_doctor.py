@@ -17,6 +17,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations.checks.doctor import run_checks
 from quorumkit.util.reporting import Finding
+from support.container_engines import engine_script
 from support.samples import spec_of
 
 
@@ -33,19 +34,21 @@ def found() -> dict[str, Finding]:
     return {finding.subject: finding for finding in run_checks()}
 
 
-DOCKER = """case "$1 $2" in
-"version --format") echo 27.1.0 ;;
+DOCKER = (
+    engine_script()
+    + """case "$1 $2" in
 "compose version") echo v2.29.1 ;;
-"image inspect") {image} ;;
+"image inspect") %s ;;
 esac"""
+)
 MISSING = 'echo "Error: No such image: $3" >&2; exit 1'
 
 
 def test_everything_installed(programs: Callable[[str, str], None]) -> None:
     answer = [{"Id": "sha256:1", "Size": 140_000_000, "Config": {"Labels": {}}}]
-    programs("docker", DOCKER.format(image=f"echo '{json.dumps(answer)}'"))
+    programs("docker", DOCKER % (f"echo '{json.dumps(answer)}'"))
     findings = found()
-    assert findings["docker"].text == "engine 27.1.0 answers"
+    assert findings["docker"].text == "Docker 27.1.0 answers"
     assert findings["compose"].text == "2.29.1, as `docker compose`"
     assert "140 MB" in findings["node image"].text
     assert [findings[name].verdict for name in ("docker", "compose", "node image")] == ["ok"] * 3
@@ -61,7 +64,7 @@ def test_every_client_program_is_listed(programs: Callable[[str, str], None]) ->
 
 
 def test_image_that_is_not_built_yet(programs: Callable[[str, str], None]) -> None:
-    programs("docker", DOCKER.format(image=MISSING))
+    programs("docker", DOCKER % (MISSING))
     image = found()["node image"]
     assert image.verdict == "note" and "not built yet" in image.text
     assert "quorumkit image build" in str(image.advice)
@@ -98,7 +101,7 @@ def test_daemon_that_does_not_answer(stderr: str, text: str, advice: str, progra
     assert findings["compose"].verdict == "ok"
 
 
-@pytest.mark.parametrize(("version", "verdict"), [("1.29.2", "ok"), ("1.28.0", "note"), ("v2.0.1", "ok")])
+@pytest.mark.parametrize(("version", "verdict"), [("1.29.2", "note"), ("1.28.0", "note"), ("v2.0.1", "ok")])
 def test_version_of_the_standalone_compose(version: str, verdict: str, programs: Callable[[str, str], None]) -> None:
     programs("docker", "exit 1")
     programs("docker-compose", f"echo {version}")
@@ -108,7 +111,7 @@ def test_version_of_the_standalone_compose(version: str, verdict: str, programs:
 
 
 def test_command_prints_text_and_json(programs: Callable[[str, str], None]) -> None:
-    programs("docker", DOCKER.format(image=MISSING))
+    programs("docker", DOCKER % (MISSING))
     result = CliRunner().invoke(doctor, [])
     assert "node image" in result.output and "quorumkit image build" in result.output
     answer = json.loads(CliRunner().invoke(doctor, ["--json"]).output)
@@ -162,13 +165,13 @@ def test_goquorum_binary_is_optional(
     """Only GoQuorum networks need it."""
     monkeypatch.setenv("QUORUMKIT_CACHE", str(tmp_path / "cache"))
     without_docker = found()["goquorum"]
-    programs("docker", DOCKER.format(image=MISSING))
+    programs("docker", DOCKER % (MISSING))
     absent = found()["goquorum"]
     for finding in (without_docker, absent):
         assert finding.verdict == "note" and "quorumengineering/quorum:24.4.1 is not in the local store" in finding.text
         assert "--engine-binary" in str(finding.advice) and "engine.image" in str(finding.advice)
     answer = [{"Id": "sha256:1", "Size": 140_000_000, "Config": {"Labels": {}}}]
-    programs("docker", DOCKER.format(image=f"echo '{json.dumps(answer)}'"))
+    programs("docker", DOCKER % (f"echo '{json.dumps(answer)}'"))
     present = found()["goquorum"]
     assert present.verdict == "note" and "will be copied from quorumengineering/quorum:24.4.1" in present.text
 

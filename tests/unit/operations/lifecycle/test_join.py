@@ -30,6 +30,7 @@ from quorumkit.operations.lifecycle import join
 from quorumkit.operations.lifecycle.requested_spec import requested_spec
 from quorumkit.platforms import processes
 from quorumkit.platforms.base import open_platform
+from quorumkit.platforms.container_engine import ContainerEngine
 from quorumkit.platforms.member_ports import member_ports
 from quorumkit.platforms.nodes import OpenNetwork
 from support.commands import Result
@@ -263,6 +264,12 @@ async def test_new_node_of_a_member_waits_for_approval(stage: Stage, monkeypatch
     assert f"--exchange-bind {exchange}" in " ".join(started[0])
     installer_for.return_value.install.assert_called_once()  # no command will be there to build another CometBFT
     assert len([*stage.ledger.removed.iterdir()]) == 1, "the old keys are kept"
+
+
+async def test_engine_that_cannot_run_a_member_leaves_the_invitation_unused(stage: Stage, monkeypatch) -> None:
+    monkeypatch.setattr(join, "expected_engine", lambda: ContainerEngine(version="28.5.2", is_rootless=True))
+    assert "needs this machine's network" in (await stage.join("--runtime", "compose")).err
+    assert (stage.states, stage.ledger.path.exists()) == (["open"], False)
 
 
 async def test_members_container_has_the_machines_network_and_its_own_project(stage: Stage) -> None:

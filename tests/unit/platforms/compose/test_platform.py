@@ -472,6 +472,7 @@ def test_raft_members_cannot_move_to_another_subnet(directory: NetworkDirectory,
 def test_users_image_that_is_missing_is_not_built(directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(platform_module, "compose_command", lambda: ("docker", "compose"))
     monkeypatch.setattr(platform_module, "find_image", lambda name: None)
+    monkeypatch.setattr(platform_module, "ask_engine", platform_module.ContainerEngine)
     platform = open_platform(directory, spec_of(NODES, runtime="compose", compose={"image": "bank:1"}))
     with pytest.raises(RuntimeUnavailableError, match=r"compose\.image: bank:1 is missing"):
         platform.install(silent)
