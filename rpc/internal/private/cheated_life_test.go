@@ -115,7 +115,7 @@ func newLife(t *testing.T, seed uint64) *life {
 	}
 	l.publicBox = crypto.CreateAddress(l.account(1), 0)
 	l.public(1, nil, box)
-	for range 2 { // SECURITY.md states that an invented contract at the address of an unused account can pause its transactions
+	for range 2 { // finality-limits.md states that an invented contract at the address of an unused account can pause its transactions
 		l.public(2, &l.publicBox, nil)
 	}
 	for _, parties := range l.groups {

@@ -165,7 +165,7 @@ func TestNoChainIDIsGivenWhileACheckpointIsMissing(t *testing.T) {
 	}
 	change, _ := c.propose(d, withChainID(replacing("D", "A", offered)))
 	c.commit(a, d)
-	c.vote(a, 0, change, statedb.ExtensionVote(true))
+	c.approveDespitePause(a, change)
 	c.commit(a, d)
 	p := a.ProposalAt(&change)
 	claim := d.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: d.Block(), Proposal: change, Change: p.ID(change)}, ad, nil)

@@ -69,7 +69,7 @@ func heldWithNewKey(t *testing.T) (n *network, x, b *Node, marker common.Hash, r
 	}
 }
 
-// N votes first, as SECURITY.md advises. D casts its vote by adding its signature to N's record. It delivers the payload only after
+// N votes first, as finality-limits.md advises. D casts its vote by adding its signature to N's record. It delivers the payload only after
 // the vote has ended.
 func TestCosignedVoteSplitsNoPartyWithANewKey(t *testing.T) {
 	t.Parallel()

@@ -247,7 +247,11 @@ func TestPausedChangeBlocksNoOldReadsOfOtherContracts(t *testing.T) {
 	_, contract := c.private(c.nodes["C"], 0, nil, box)
 	c.commit(c.all()...)
 	c.changeBehindMarker(removing("D", c.contracts[1]), abd)
-	c.change(c.nodes, "C", adding("A", contract))
+	change, _ := c.propose(c.nodes["C"], adding("A", contract))
+	c.commit(c.all()...)
+	c.approveDespitePause(a, change)
+	c.commit(c.all()...)
+	c.untilChange(a, change, ledger.ChangeDone)
 	c.commit(c.all()...)
 	if answer := c.portOf(a)("eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0"}]`, contract)); !answer.Get("result").Exists() {
 		t.Error(answer.Raw)

@@ -257,7 +257,7 @@ func checkpointToLose(t *testing.T) (c *consortium, contract common.Address, del
 }
 
 // The parties void the lost state of their checkpoint, and go on. B then delivers an old payload that sets another slot than the later
-// write. SECURITY.md says that the guard stops the group.
+// write. finality-limits.md says that the guard stops the group.
 func TestGuardCoversTheStateFromBeforeAGroupWasFinal(t *testing.T) {
 	t.Parallel()
 	c, contract, deliver, loseAndVoid := checkpointToLose(t)

@@ -151,7 +151,11 @@ func TestHandoverThatIsKeptBackChangesNoServedResult(t *testing.T) {
 			if now, _ := a.Receipt(created, block); served != nil && served.Status != now.Status {
 				t.Errorf("A has served status %d, and now has %d (%s)", served.Status, now.Status, now.Reason)
 			}
-			c.wantNoAlarm(a)
+			if len(p.Leave) > 0 { // the creation fails on A alone
+				c.wantClash(a, created)
+			} else {
+				c.wantNoAlarm(a)
+			}
 		})
 	}
 }
@@ -302,7 +306,8 @@ func TestKeptHandoverCannotUndoAProposal(t *testing.T) {
 	if now, _ := a.Receipt(proposed, block); served != nil && served.Status != now.Status {
 		t.Errorf("A has served status %d, and now has %d (%s)", served.Status, now.Status, now.Reason)
 	}
-	c.wantNoAlarm(a)
+	c.untilFree(a)
+	c.wantClash(a, proposed) // the proposal fails on A alone
 }
 
 func TestHandoversOfOneAddressTakeTurns(t *testing.T) {

@@ -24,7 +24,7 @@ func (c *consortium) offerWithOrigin(offered common.Address, origin common.Hash)
 	claim, _ := c.propose(c.nodes["D"], request)
 	c.commit(c.all()...)
 	for _, party := range ab {
-		c.vote(c.nodes[party], 0, claim, statedb.ExtensionVote(true))
+		c.approveDespitePause(c.nodes[party], claim)
 	}
 	c.commit(c.all()...)
 	return claim

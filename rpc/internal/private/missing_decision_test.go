@@ -103,7 +103,7 @@ func TestHoldBeforeACheckpointBlocksNoOtherHandover(t *testing.T) {
 
 	change, _ := c.propose(b, withChainID(adding("A", contract)))
 	c.commit(a, b)
-	c.vote(a, 0, change, statedb.ExtensionVote(true))
+	c.approveDespitePause(a, change)
 	c.commit(a, b)
 	c.untilState(a, change, ledger.ChangeDone)
 }

@@ -35,7 +35,7 @@ func (l *life) upgradeBesideOldMember() {
 	l.untilFinal(l.all()...)
 }
 
-// awaitOldBlocks waits while the nodes run old blocks again. SECURITY.md states that a late payload without a tag costs that time.
+// awaitOldBlocks waits while the nodes run old blocks again. finality-limits.md states that a late payload without a tag costs that time.
 func (l *life) awaitOldBlocks() {
 	if !l.hasOldMember {
 		return
@@ -170,7 +170,7 @@ func (l *life) checkChainIDs() {
 	}
 }
 
-// mayHaveForgedChainID reports whether a forged change has named some parties that were no final group at the start. SECURITY.md states
+// mayHaveForgedChainID reports whether a forged change has named some parties that were no final group at the start. finality-limits.md states
 // that it can give them the chain id of another group, which keeps its URL.
 func (l *life) mayHaveForgedChainID(x *Node, parties []string) bool {
 	isNamed := slices.ContainsFunc(l.claimants, func(named []string) bool { return slices.Equal(named, parties) })
@@ -198,7 +198,7 @@ func isOfFinalGroup(x *Node, receipt *wire.Receipt) bool {
 	return x.Ledger.Registry.Standing(receipt.Group).IsFinalAfter(receipt.Block - 1)
 }
 
-// hasForgedPast reports whether a forged change may keep some parties from becoming final, which SECURITY.md states as a limit.
+// hasForgedPast reports whether a forged change may keep some parties from becoming final, which finality-limits.md states as a limit.
 func (l *life) hasForgedPast(party string, parties []string) bool {
 	isNamed := slices.ContainsFunc(l.claimants, func(named []string) bool { return slices.Equal(named, parties) })
 	return isNamed && !l.nodes[party].Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinal()

@@ -132,7 +132,7 @@ func (l *portLife) removeUnasked() bool {
 	if l.edit(absent, isAllowed, l.all()...); err != nil {
 		return false
 	}
-	l.deliverToPresentKey(absent, parties...) // SECURITY.md states that a node without the notice's text can give other answers
+	l.deliverToPresentKey(absent, parties...) // finality-limits.md states that a node without the notice's text can give other answers
 	l.untilRead(absent)
 	l.Log(absent, "has a notice")
 	l.noticed = absent

@@ -1,6 +1,7 @@
 package private
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"math"
@@ -36,7 +37,7 @@ func (n *network) signedBy(m *wire.Motion, signers ...string) {
 // sendUnchecked has a node send a tagged transaction without the checks of an honest sender.
 func (n *network) sendUnchecked(x *Node, t wire.Transaction) common.Hash {
 	n.Helper()
-	t.Version, t.From, t.Gas, t.Seen = wire.Version4, n.account(1), 5_000_000, x.Block()
+	t.Version, t.From, t.Gas, t.Seen = wire.Version4, n.account(1), 5_000_000, cmp.Or(t.Seen, x.Block())
 	text, _ := t.Encode()
 	own := x.Manager.LastIdentity().Keys[0]
 	hash, err := x.Manager.Send(n.Context(), text, own, wire.Without(t.Parties, own), true)
@@ -243,7 +244,7 @@ func TestWitnessCannotEraseTheContractThatItHasHandedOver(t *testing.T) {
 	hash, _ := d.Manager.Send(c.Context(), text, "D", []string{"A"}, true)
 	tx := c.public(2, &wire.MarkerAddress, d.Ledger.Registry.Standing(wire.PartiesHash(ad)).Key.Tagged(hash, wire.MarkerInput(hash, c.account(2), 0)))
 	c.commit(a)
-	c.wantReceipt(tx.Hash(), "collision", a)
+	c.wantClash(a, tx.Hash())
 	c.wantContract(a, contract, changes.ContractActive, "A")
 }
 

@@ -68,7 +68,7 @@ func (l *voteLife) step() {
 		l.repeatVote()
 		l.write(l.honest)
 	case action < 6 || action < 25 && len(l.nodes["A"].CurrentHolds()) == 0:
-		// A denied party that has a payload runs it, whatever the others vote. SECURITY.md states that limit.
+		// A denied party that has a payload runs it, whatever the others vote. finality-limits.md states that limit.
 		l.write(slices.DeleteFunc(slices.Clone(l.honest), func(string) bool { return l.deniesC || l.IntN(4) > 0 }))
 	case action < 20:
 		l.write(l.honest)

@@ -9,6 +9,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
@@ -31,6 +32,8 @@ type directory interface {
 	Moved() <-chan struct{}
 	WatchCatchUp() (hasCaughtUp func() bool)
 	KnowsAllContracts() bool
+	HasStoppedGroup() bool
+	LostBlocks() []ledger.LostBlocks
 	Blocks(ctx context.Context) <-chan statedb.Block
 	Contract(a common.Address) (parties []string, isPrivate bool)
 	Marker(alias common.Hash) (common.Hash, bool)

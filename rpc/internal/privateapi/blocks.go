@@ -25,7 +25,7 @@ func (api *API) enter(ctx context.Context, block *rpc.BlockNumberOrHash, scope l
 	if err != nil {
 		return nil, err
 	}
-	return api.gate.Enter(ctx, number, scope, api.Patience)
+	return api.gate.Enter(ctx, number, api.atURL(ctx, scope), api.Patience)
 }
 
 // passPublic leaves a request to geth if the gate has found it public.
@@ -48,6 +48,14 @@ func unlessPublic(_ *ledger.View, err error) error {
 func hasNotRun(err error) bool {
 	reason := ledger.ReasonOf(err)
 	return reason == ledger.ReasonSyncing || reason == ledger.ReasonFailed
+}
+
+// ifLost returns the gate's error if the node will never have the answer, and otherwise nil.
+func ifLost(err error) error {
+	if ledger.ReasonOf(err) == ledger.ReasonNoHistory {
+		return err
+	}
+	return nil
 }
 
 // namesOfLatest has the names of the latest block. Not every consensus has the last two.

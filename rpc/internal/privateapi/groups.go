@@ -88,6 +88,39 @@ func (api *API) awaitGroup(ctx context.Context, chainID uint64, patience time.Du
 	return err
 }
 
+// atURL adds the group of the request's URL to a scope with addresses. If the guard has stopped that group, another group may have
+// these addresses now. Finding the group takes time, so that is left until it matters.
+func (api *API) atURL(ctx context.Context, scope ledger.Scope) ledger.Scope {
+	if u := urlOf(ctx); u != nil && len(scope.Addresses) > 0 && api.HasStoppedGroup() {
+		if g, err := u.latestGroup(ctx, 0); err == nil {
+			scope.ShownBy = g.Parties
+		} else { // it may be any group
+			scope.AllGroups = true
+		}
+	}
+	return scope
+}
+
+// checkNotLost refuses to call a hash unknown at a private URL whose chain has lost blocks, as it may have been signed for one of them.
+func (api *API) checkNotLost(ctx context.Context, hash common.Hash) error {
+	u := urlOf(ctx)
+	if u == nil || len(api.LostBlocks()) == 0 {
+		return nil
+	} else if _, isAlias := api.chainHash(hash); isAlias {
+		return nil
+	}
+	var public *struct{}
+	if err := api.geth.Call(ctx, &public, "eth_getTransactionByHash", hash); err != nil || public != nil {
+		return err
+	}
+	head := api.Block()
+	_, err := u.enterFrom(ctx, 0, head, api.Patience)
+	if err != nil && ledger.ReasonOf(err) == "" { // the chain id has not come back yet
+		err = unlessPublic(api.gate.Enter(ctx, head, ledger.Scope{AllGroups: true, Earlier: head}, 0))
+	}
+	return err
+}
+
 // recipients returns the parties that a transaction for the URL names.
 func (u *privateURL) recipients(ctx context.Context) ([]string, error) {
 	if u.listed != nil {

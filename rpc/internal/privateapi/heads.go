@@ -25,14 +25,19 @@ type groupView struct {
 }
 
 // enter passes the gate for the URL's group. Its parties are known only once the block has run.
-func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Duration) (v groupView, err error) {
+func (u *privateURL) enter(ctx context.Context, block uint64, patience time.Duration) (groupView, error) {
+	return u.enterFrom(ctx, block, block, patience)
+}
+
+// enterFrom is enter for a request that reads the blocks from a first one on.
+func (u *privateURL) enterFrom(ctx context.Context, first, block uint64, patience time.Duration) (v groupView, err error) {
 	if _, err = u.api.gate.Enter(ctx, block, lists, patience); err != nil {
 		return v, err
 	}
 	if v.group, err = u.latestGroup(ctx, patience); err != nil {
 		return v, err
 	}
-	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties, WholeChain: true}, patience); err != nil {
+	if v.View, err = u.api.gate.Enter(ctx, block, ledger.Scope{Parties: v.group.Parties, WholeChain: true, Earlier: block - first}, patience); err != nil {
 		return v, err
 	}
 	v.chain, err = u.api.ChainOf(v.group)

@@ -110,8 +110,8 @@ func (api *API) privateLogs(
 	var v groupView
 	scope := ledger.Scope{Addresses: query.Addresses, Earlier: to - from, AllGroups: len(query.Addresses) == 0}
 	if u := urlOf(ctx); u != nil && scope.AllGroups {
-		v, err = u.enter(ctx, to, patience)
-	} else if v.View, err = api.gate.Enter(ctx, to, scope, patience); err == nil {
+		v, err = u.enterFrom(ctx, from, to, patience)
+	} else if v.View, err = api.gate.Enter(ctx, to, api.atURL(ctx, scope), patience); err == nil {
 		v.chain, err = viewedChain(ctx)
 	}
 	if err != nil {
@@ -134,7 +134,7 @@ func (api *API) numberPublicLogs(ctx context.Context, logs []json.RawMessage) er
 	if err != nil || !slices.ContainsFunc(logs, func(log json.RawMessage) bool { return chain.IsOrdered(blockOf(log)) }) {
 		return err
 	}
-	view, err := u.enter(ctx, last, api.Patience)
+	view, err := u.enterFrom(ctx, blockOf(logs[0]), last, api.Patience)
 	for i := 0; i < len(logs) && err == nil; i++ {
 		var place struct{ TransactionIndex, LogIndex hexutil.Uint }
 		json.Unmarshal(logs[i], &place) // geth wrote it
@@ -242,7 +242,7 @@ func (api *API) newLogCursor(ctx context.Context, query *filters.FilterCriteria)
 	return &logCursor{api, query, urlOf(ctx), orderingOf(ctx), next, next}, err
 }
 
-// advance returns the new logs up to a block. Private logs that are not available now stay for a later call.
+// advance returns the new logs up to a block. Private logs that are not available now stay for a later call, unless they are lost.
 func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 	ctx = withURL(ctx, c.url)
 	var moved logCursor
@@ -270,7 +270,7 @@ func (c *logCursor) read(ctx context.Context, head uint64) ([]any, error) {
 	executed := min(head, c.api.Block())
 	if c.url != nil {
 		if _, err := c.url.enter(ctx, executed, 0); err != nil {
-			return []any{}, nil
+			return []any{}, ifLost(err)
 		}
 		head = executed
 	}
@@ -290,6 +290,8 @@ func (c *logCursor) read(ctx context.Context, head uint64) ([]any, error) {
 		var err error
 		if private, err = c.api.privateLogs(ctx, c.query, c.nextPrivate, executed, 0, 0); err == nil {
 			c.nextPrivate = executed + 1
+		} else if ifLost(err) != nil {
+			return nil, err
 		}
 	}
 	return mergeLogs(public, private), nil
@@ -298,13 +300,13 @@ func (c *logCursor) read(ctx context.Context, head uint64) ([]any, error) {
 // readInOrder is read for the ordered URL.
 func (c *logCursor) readInOrder(ctx context.Context, head uint64) ([]any, error) {
 	logs := []any{}
-	_, err := c.ordering.enter(ctx, head, 0)
+	_, err := c.ordering.enter(ctx, head, head, 0)
 	if hasNotRun(err) {
 		head = min(head, c.api.Block())
-		_, err = c.ordering.enter(ctx, head, 0)
+		_, err = c.ordering.enter(ctx, head, head, 0)
 	}
 	if err != nil || head < c.nextPublic {
-		return logs, nil
+		return logs, ifLost(err)
 	}
 	public, err := c.api.publicLogs(ctx, c.query, c.nextPublic, head)
 	if err != nil {
@@ -316,7 +318,7 @@ func (c *logCursor) readInOrder(ctx context.Context, head uint64) ([]any, error)
 		numbered, err = c.ordering.number(ctx, gjson.ParseBytes(jsonrpc.List(mergeLogs(public, own))).Array(), 0)
 	}
 	if ledger.ReasonOf(err) != "" {
-		return logs, nil
+		return logs, ifLost(err)
 	} else if err != nil {
 		return nil, err
 	}

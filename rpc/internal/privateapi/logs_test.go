@@ -15,6 +15,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
@@ -223,3 +224,6 @@ func TestOrderedFilterWaitsForPrivateLogsAndLosesNone(t *testing.T) {
 		}
 	}
 }
+
+func (*fakeExecutor) HasStoppedGroup() bool           { return false }
+func (*fakeExecutor) LostBlocks() []ledger.LostBlocks { return nil }

@@ -73,10 +73,10 @@ func (o *ordering) finish(ctx context.Context, req *jsonrpc.Request, response []
 	return amendResult(change)(ctx, req, response, time.Time{})
 }
 
-// enter passes the gate for all logs up to a block. A stopped contract may lack some, which would shift the indexes later. The
-// view is nil if the node is no party of anything.
-func (o *ordering) enter(ctx context.Context, block uint64, patience time.Duration) (*ledger.View, error) {
-	scope := ledger.Scope{AllGroups: true}
+// enter passes the gate for all logs from a first block to another. A stopped contract may lack some, which would shift the indexes
+// later. The view is nil if the node is no party of anything.
+func (o *ordering) enter(ctx context.Context, first, block uint64, patience time.Duration) (*ledger.View, error) {
+	scope := ledger.Scope{AllGroups: true, Earlier: block - first}
 	for _, stopped := range o.api.Status().Stopped {
 		if o.api.isPrivate(stopped.Contract) { // any member can send a digest for another address, which the gate takes for public
 			scope.Addresses = append(scope.Addresses, stopped.Contract)
@@ -108,7 +108,11 @@ func (o *ordering) number(ctx context.Context, logs []gjson.Result, patience tim
 		place := placeOfLog(log)
 		byPlace[place], last = json.RawMessage(log.Raw), max(last, place.block)
 	}
-	view, err := o.enter(ctx, last, patience)
+	first := last
+	for place := range byPlace {
+		first = min(first, place.block)
+	}
+	view, err := o.enter(ctx, first, last, patience)
 	if err != nil {
 		return nil, err
 	}

@@ -108,6 +108,8 @@ func (api *API) awaitShown(ctx context.Context, show showFunc, event json.RawMes
 			return event, nil
 		} else if err == nil {
 			return shown, nil
+		} else if ifLost(err) != nil {
+			return nil, err
 		}
 		select {
 		case <-time.After(eventRetry):

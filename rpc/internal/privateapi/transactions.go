@@ -28,6 +28,9 @@ const payloadHashLength = 64
 // The plain URL waits for a held group only if this node has sent the hash to it, as clients also ask there for public transactions
 // that have not arrived.
 func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
+	if err := api.checkNotLost(ctx, hash); err != nil {
+		return err
+	}
 	_, hasRun := api.Marker(hash)
 	// The transaction may have run with another party's marker, which the node forgets only in a repair or a restore.
 	queued, _ := api.queue.Find(hash)

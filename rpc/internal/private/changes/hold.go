@@ -30,6 +30,8 @@ type Hold struct {
 	Approved    []string       `json:"approved"`
 	Missing     []string       `json:"missing"`
 	NotAsked    []string       `json:"notAsked,omitempty"` // the new keys of parties that the group has only with a former one
+	Absent      []string       `json:"absent,omitempty"`   // the other parties that are not asked, as they are denied or have left
+	HasServed   bool           `json:"hasServed"`          // the vote would undo a result that this node has served
 	HasApproved bool           `json:"hasApproved"`
 }
 
@@ -61,9 +63,15 @@ func (k *Keeper) DescribeHolds() []Hold {
 			described.Approved, described.Missing = wire.OrEmpty(approvers), wire.Without(offer.Voters(), approvers...)
 			described.HasApproved, described.OtherGroups = k.hasApproved(offer), len(offer.castWith(offers))-1
 			described.Further = offer.further
-			for _, party := range wire.Without(offer.absent, own...) {
+			var absent []string
+			for _, each := range offer.castWith(offers) {
+				absent, described.HasServed = wire.Union(absent, each.absent), described.HasServed || each.served != 0
+			}
+			for _, party := range wire.Without(absent, own...) {
 				if identity.IsReplaced(party) {
 					described.NotAsked = append(described.NotAsked, identity.PresentKey(party))
+				} else {
+					described.Absent = append(described.Absent, party)
 				}
 			}
 			// A vote binds only those that cast it, so this node is asked even if the group has only a former key of it.

@@ -192,11 +192,12 @@ func (k *Keeper) voteTasks() (tasks []task) {
 	return tasks
 }
 
-// retirementTasks returns a task if the node has a former key that could still sign for it. That matters once it has a group.
+// retirementTasks returns a task if the node has a former key that could still sign for it. That matters once it has a group, or
+// lost blocks, which end with the retirement.
 func (k *Keeper) retirementTasks() []task {
 	identity := k.manager.LastIdentity()
 	isDone := func() bool { return k.Registry.AreRetired(identity.Former) }
-	if isDone() || k.Registry.IsEmpty() {
+	if isDone() || k.Registry.IsEmpty() && len(k.LostBlocks()) == 0 {
 		return nil
 	}
 	return []task{{what: "this node cannot retire its former TM key", carry: func(ctx context.Context) error {

@@ -200,6 +200,9 @@ func (c *Changes) CheckApproval(ctx context.Context, identity *tm.Identity, p *w
 
 // checkJoining refuses to let a handover replace a private contract whose parties were not all asked, or anything public.
 func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *wire.Proposal) error {
+	if err := c.agreement.CheckUnused(ctx, p.Contracts); err != nil {
+		return err
+	}
 	for _, contract := range p.Contracts {
 		if parties, err := c.WritableParties(contract); err == nil {
 			if p.IsTagged {

@@ -96,14 +96,8 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 		}
 		// Until this vote is on the chain, one that was sent before may still get there, and end.
 		promised := statedb.Promise{Number: cast.Number + 1, Span: vote.Span, IsWide: offer.IsWide}
-		if hasServed, err := k.Journal.HasServed(group, vote.Span.First); err != nil {
-			return votes, err
-		} else if !approves { // the vote may end first; but the node withdraws by itself, which acknowledges nothing
+		if promised.Served = offer.served; !approves { // the vote may end first; but the node withdraws by itself, which acknowledges nothing
 			promised.Served = cast.Served
-		} else if hasServed {
-			promised.Served = vote.Span.First
-		} else if at := wire.PositionOf(k.Registry.Standing(group).Cutoff, wire.LastStep); at.Block() > 0 && vote.Span.Has(at) {
-			promised.Served = at // the journal has only the results after a checkpoint, which rest on its state
 		}
 		if before := cast.Promised; before != (statedb.Reach{}) {
 			promised.Span = wire.Span{First: min(vote.Span.First, before.First), Last: max(vote.Span.Last, before.Last)}

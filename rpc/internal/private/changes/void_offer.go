@@ -26,6 +26,7 @@ type voidOffer struct {
 	first   statedb.Waiting
 	further []common.Hash // the transactions of the next steps that the vote names
 	absent  []string      // the parties that are no members now
+	served  wire.Position // the first step that the vote names and whose result this node has served, or 0
 	joins   bool          // a vote that has ended for the other parties
 }
 
@@ -57,6 +58,13 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	}
 	if err := errors.Join(narrowErr, wideErr); offer == nil || err != nil {
 		return nil, err
+	}
+	if hasServed, err := k.Journal.HasServed(group, offer.Decision.Span.First); err != nil {
+		return nil, err
+	} else if hasServed {
+		offer.served = offer.Decision.Span.First
+	} else if at := wire.PositionOf(g.Cutoff, wire.LastStep); g.Cutoff > 0 && offer.Decision.Span.Has(at) {
+		offer.served = at // the journal has only the results after a checkpoint, which rest on its state
 	}
 	offer.Decision.SetAnchor(wire.Anchor{1}) // PublishAlone sets the true one
 	subject := offer.Decision.Subject()

@@ -31,6 +31,7 @@ type frames struct {
 	failing   *common.Address                   // target of the present static call, which is to revert
 	colliding *common.Address                   // target of the present creation, which is to collide
 	unknown   *common.Address                   // last address without code that is not known to be an account
+	taken     []common.Address                  // hidden contracts with which creations have collided
 	Foreign   *common.Address                   // first hidden contract whose code was asked for; has no effect on the result
 }
 
@@ -136,7 +137,7 @@ func (g *Overlay) enterCreation(op vm.OpCode, from, to common.Address) {
 	// Version 1 recorded no children. Parties that lack such a child will differ, but the child is never overwritten.
 	if must(g.View.contract(to)); g.View.hidden[to] != nil && !g.displaces(op, from, to) {
 		g.noteForeign(to)
-		g.colliding = &to
+		g.colliding, g.taken = &to, append(g.taken, to)
 	}
 }
 

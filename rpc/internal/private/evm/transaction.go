@@ -71,6 +71,11 @@ func (m *Machine) Transaction(ctx context.Context, found *statedb.Results, t sta
 	if err != nil {
 		return nil, err
 	}
+	for _, address := range state.taken {
+		if err := found.State.NoteTaken(&t, address); err != nil {
+			return nil, err
+		}
+	}
 	receipt.GasUsed = result.UsedGas
 	found.Gas[group] += result.UsedGas
 	if receipt.Reason = state.failure(result); receipt.Reason != "" {

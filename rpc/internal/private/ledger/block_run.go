@@ -209,7 +209,7 @@ func (r *blockRun) wait(step statedb.Waiting) error {
 var errNeedsHeld = errors.New("the transaction reads a group that is paused")
 
 // execute runs a transaction. It waits instead if it reads a group with more parties that is held, or a contract whose change of
-// parties waits, or if its result depends on an open notice.
+// parties waits, or if its result depends on an open notice or on a twin that is held.
 func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender string) error {
 	group, before := wire.PartiesHash(t.Parties), r.State.Changes
 	notices, err := r.openNotices(c, t)
@@ -228,7 +228,7 @@ func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender str
 	delete(r.tracers, c.Tx.Hash())
 	ran := statedb.Placed{Transaction: *t, Sender: sender, Marker: c.Tx.Hash(), Index: c.Index}
 	var receipt *wire.Receipt
-	if err = cmp.Or(err, r.checkNotices(notices, t, nil), r.checkChanging(t, t.To), r.checkChainID(t)); err == nil {
+	if err = cmp.Or(err, r.checkNotices(notices, t, nil), r.checkChanging(t, t.To), r.checkChainID(t), r.checkTwins(t)); err == nil {
 		receipt, err = r.machine.Transaction(r.ctx, r.Results, ran)
 	}
 	if err == nil && receipt.Contract != nil && r.changing.MayTake(*receipt.Contract, t) { // a proposal, which the EVM does not run

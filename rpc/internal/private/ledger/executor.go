@@ -204,7 +204,7 @@ func (x *Executor) undo(block uint64, isNewChain bool) ([]common.Address, error)
 		x.publish(each)
 	}
 	x.checked = min(x.checked, block)
-	maps.DeleteFunc(x.differing, func(_ common.Hash, first uint64) bool { return first > block })
+	maps.DeleteFunc(x.differing, func(_ common.Hash, first difference) bool { return first.block > block })
 	x.synced = x.synced && block+syncedWithin >= x.Head.Number
 	x.setHead(to, nil)
 	return changed, nil

@@ -22,7 +22,7 @@ const (
 	ReasonHeld       = "held"       // the chain shows a payload that this node lacks
 	ReasonIncomplete = "incomplete" // a party that is away may have payloads without tags
 	ReasonStopped    = "stopped"    // another party has a different state
-	ReasonNoHistory  = "no_history" // this node became a party after the block
+	ReasonNoHistory  = "no_history" // this node became a party after the block, or has lost the key that it had then
 )
 
 // A Refusal is the gate's reason not to answer.
@@ -51,10 +51,11 @@ var ErrPublic = errors.New("the request concerns no private contract")
 // A Scope is what a request reads. The zero value reads only the node's lists, which may change.
 type Scope struct {
 	Addresses    []common.Address
-	Earlier      uint64        // number of blocks before, in which the results of those addresses are read too
+	Earlier      uint64        // number of blocks before, in which the results are read too
 	ReadsState   bool          // of those addresses, which the node must have had at the block
 	BeforeImport bool          // the past of those addresses, or of all, on a chain whose private history the node lacks
 	Publishes    bool          // data for those addresses, so that any doubt is a reason to refuse
+	ShownBy      []string      // the group at whose URL those addresses are read, which must not be stopped
 	Parties      []string      // all results of this group up to the block
 	OnlyNonces   bool          // of that group, which a stopped contract leaves right
 	WholeChain   bool          // also the results of the groups that have had its chain id before

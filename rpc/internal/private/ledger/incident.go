@@ -19,6 +19,8 @@ const (
 	IncidentDiffers   = "differs"   // the guard has stopped a final group; see served.go
 	IncidentLeftOut   = "left_out"  // a new contract lacks a party that all contracts should have
 	IncidentLost      = "lost"      // a party waits for a payload that this node has run, and has lost since
+	IncidentClash     = "clash"     // the guard has stopped a group whose new contract has a taken address; see twins.go
+	IncidentKeyLost   = "key_lost"  // a restore has lost a TM key; see lost_blocks.go
 )
 
 // note stores an incident. Only the first of each kind and sender is kept, so that no party can fill the list. The log has all.

@@ -31,6 +31,9 @@ func (a *Agreement) judgeLedger(block uint64, scope Scope) error {
 	} else if err == nil && scope.Parties != nil {
 		err = a.judgeGroup(scope.Parties, block)
 	}
+	if err == nil && scope.ShownBy != nil {
+		err = a.judgeServed(wire.PartiesHash(scope.ShownBy))
+	}
 	if err == nil && scope.Change != nil {
 		err = a.judgeChanges(block, scope.Change.selects)
 	}
@@ -61,6 +64,9 @@ func (a *Agreement) judgeLedger(block uint64, scope Scope) error {
 			err = a.judgeHistory(address, block)
 		}
 	}
+	if err == nil {
+		err = a.judgeKeyLosses(block, scope)
+	}
 	if err == nil && !hasPrivate {
 		return ErrPublic
 	}
@@ -87,9 +93,33 @@ func (a *Agreement) Check(ctx context.Context, scope Scope) (err error) {
 	defer cancel()
 	a.Await(ctx, func() bool {
 		err = a.Judge(a.Block(), scope)
-		return ReasonOf(err) != ReasonSyncing && (ReasonOf(err) != ReasonHeld || !a.hasNewHold())
+		return a.isLasting(err)
 	})
 	return err
+}
+
+// CheckUnused refuses if a payload that this node lacks may have created a contract at one of some addresses. A handover would replace
+// that contract for good.
+func (a *Agreement) CheckUnused(ctx context.Context, addresses []common.Address) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, a.RecoveryWait())
+	defer cancel()
+	a.Await(ctx, func() bool {
+		err = a.Judge(a.Block(), Scope{})
+		unknown := slices.IndexFunc(addresses, func(address common.Address) bool { return !a.IsPrivate(address) })
+		for _, h := range a.CurrentHolds() {
+			if err == nil && unknown >= 0 && h.Cause == statedb.CausePayload {
+				err = refusal(ReasonHeld, "this node cannot tell whether it has another contract at %v, as %s; approve the offer when that "+
+					"group goes on", addresses[unknown], a.Describe(h))
+			}
+		}
+		return a.isLasting(err)
+	})
+	return err
+}
+
+// isLasting reports whether an answer of the gate is not worth waiting out.
+func (l *Ledger) isLasting(err error) bool {
+	return ReasonOf(err) != ReasonSyncing && (ReasonOf(err) != ReasonHeld || !l.hasNewHold())
 }
 
 // hasNewHold reports whether a hold has begun so recently that its payload is probably on its way.

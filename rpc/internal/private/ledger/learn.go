@@ -188,7 +188,7 @@ func (x *Executor) forgetDecisions(after uint64) error {
 	if err := db.DeleteRange(statedb.Key(statedb.DecisionKey, wire.PositionOf(after+1, 0).Bytes()), statedb.UpperBound(statedb.Key(statedb.DecisionKey)), pebble.Sync); err != nil {
 		return err
 	}
-	if err := x.Registry.Load(db); err != nil {
+	if err := errors.Join(x.Registry.Load(db), x.Store.ForgetKeyLosses(after), x.loadKeyLosses()); err != nil {
 		return err
 	}
 	return statedb.Each(db, statedb.Key(statedb.ListedKey), nil, func(at, group []byte) (bool, error) {

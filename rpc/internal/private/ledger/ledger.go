@@ -44,9 +44,10 @@ type Ledger struct {
 	moved    chan struct{} // closed when any of these changes, or the recovery
 	caughtUp uint64        // grows with each change after which the node is not behind; see WatchCatchUp
 
-	checked    uint64                 // last block whose results have been compared with the journal
-	lastServed statedb.Head           // by the journal
-	differing  map[common.Hash]uint64 // the groups that the guard has stopped, with the first block that differs
+	checked    uint64                     // last block whose results have been compared with the journal
+	lastServed statedb.Head               // by the journal
+	differing  map[common.Hash]difference // the groups that the guard has stopped
+	keyLosses  []statedb.KeyLoss
 
 	decoding sync.Mutex // guards decoded, which readers change
 	decoded  lru.BasicLRU[uint64, blockResults]
@@ -65,7 +66,7 @@ func OpenLedger(path string, secret []byte) (*Ledger, error) {
 		return nil, errors.Join(err, store.Close())
 	}
 	l := &Ledger{
-		Journal: journal, differing: map[common.Hash]uint64{}, Store: store, moved: make(chan struct{}), decoded: lru.NewBasicLRU[uint64, blockResults](maxDecodedBlocks),
+		Journal: journal, differing: map[common.Hash]difference{}, Store: store, moved: make(chan struct{}), decoded: lru.NewBasicLRU[uint64, blockResults](maxDecodedBlocks),
 		noticed: lru.NewCache[common.Hash, noticeText](statedb.MaxNotices),
 		callers: lru.NewCache[common.Address, bool](maxCachedCallers), RecoveryWait: func() time.Duration { return defaultRecoveryWait },
 		ComparisonWait: defaultComparisonWait,
@@ -74,7 +75,7 @@ func OpenLedger(path string, secret []byte) (*Ledger, error) {
 		l.Directory, err = store.Directory()
 	}
 	_, checkedErr := store.Load(statedb.Key(statedb.CheckedKey), &l.checked)
-	if err = errors.Join(err, checkedErr, l.unopened.load(store.Db), l.Registry.Load(store.Db), l.loadHolds()); err != nil {
+	if err = errors.Join(err, checkedErr, l.unopened.load(store.Db), l.Registry.Load(store.Db), l.loadHolds(), l.loadKeyLosses()); err != nil {
 		return nil, errors.Join(err, l.CloseStores())
 	}
 	return l, nil

@@ -21,9 +21,11 @@ type Progress struct {
 	// lacks and has run the chain, and again while it runs many blocks for a second time.
 	Syncing bool `json:"syncing"`
 	Recovery
-	Reason    string             `json:"reason"`   // for which the gate refuses some requests, if any
-	TagsOnly  bool               `json:"tagsOnly"` // the node takes no more payloads without tags
-	Incidents []statedb.Incident `json:"incidents"`
+	Reason      string             `json:"reason"`      // for which the gate refuses some requests, if any
+	TagsOnly    bool               `json:"tagsOnly"`    // the node takes no more payloads without tags
+	HadUntagged bool               `json:"hadUntagged"` // it has run such a payload
+	LostBlocks  []LostBlocks       `json:"lostBlocks"`
+	Incidents   []statedb.Incident `json:"incidents"`
 }
 
 // Stopped is a contract whose state differs between this node and another party.
@@ -37,7 +39,7 @@ func (x *Executor) Progress() Progress {
 	a := x.Agreement
 	p := Progress{
 		Recovery: a.recoveryStatus(), Stopped: a.AllStopped(), Reason: ReasonOf(a.Judge(x.Block(), Scope{AllGroups: true})),
-		TagsOnly: x.Journal.IsTagsOnly.Load(),
+		TagsOnly: x.Journal.IsTagsOnly.Load(), HadUntagged: x.Journal.HadUntagged.Load(), LostBlocks: x.LostBlocks(),
 	}
 	incidents, err := x.Store.Incidents()
 	p.Incidents = append(incidents, slices.SortedFunc(maps.Values(x.differences()), func(a, b statedb.Incident) int { return a.ID.Cmp(b.ID) })...)

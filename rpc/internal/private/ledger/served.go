@@ -25,6 +25,21 @@ import (
 //
 // Only a replaced chain, and a void that this node has voted for, change the journal without the operator.
 
+// A difference is the first reason for which the guard has stopped a group.
+type difference struct {
+	block uint64
+	clash common.Hash // the transaction, if the results differ from other parties' and not from the journal; see twins.go
+}
+
+func (d difference) isClash() bool { return d.clash != common.Hash{} }
+
+// HasStoppedGroup reports whether the guard has stopped any group.
+func (l *Ledger) HasStoppedGroup() bool {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return len(l.differing) > 0
+}
+
 // checkBlock compares a block's results with the journal, and adds the new ones. The acknowledged groups get their present results.
 func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowledged ...common.Hash) error {
 	var entry statedb.ServedBlock
@@ -47,13 +62,18 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 	for _, group := range slices.SortedFunc(maps.Keys(results), common.Hash.Cmp) {
 		before, now := served[group], results[group]
 		now.Group, now.WrittenAt = group, max(block, x.Head.Number)
-		switch {
-		case !wasServed || slices.Contains(acknowledged, group):
-		case !before.AgreesWith(now):
-			if err := x.stopGroup(group, block); err != nil {
+		switch clash, hasClash := firstNewClash(found, group, before); {
+		case !wasServed && !hasClash || slices.Contains(acknowledged, group):
+		case wasServed && !before.AgreesWith(now):
+			if err := x.stopGroup(group, difference{block: block}); err != nil {
 				return err
 			}
 			now, now.Group = before, group
+		case hasClash: // its receipt stays out of the journal, so that the next start stops the group again
+			if err := x.stopGroup(group, difference{block, clash}); err != nil {
+				return err
+			}
+			now, now.Group, now.IsOpen = before, group, true
 		case !before.IsOpen:
 			now, now.Group = before, group
 		default:
@@ -72,14 +92,14 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.ServedBlockKey, wire.Number(block)), entry, options))
 }
 
-func (x *Executor) stopGroup(group common.Hash, block uint64) error {
+func (x *Executor) stopGroup(group common.Hash, found difference) error {
 	x.lock.Lock()
 	defer x.lock.Unlock()
-	if first, isStopped := x.differing[group]; isStopped && first <= block {
+	if first, isStopped := x.differing[group]; isStopped && first.block <= found.block {
 		return nil
 	}
-	x.differing[group] = block
-	fmt.Printf("WARN %s\n", x.describeDifference(group, block).Text)
+	x.differing[group] = found
+	fmt.Printf("WARN %s\n", x.describeDifference(group, found).Text)
 	return x.saveChecked(pebble.Sync)
 }
 
@@ -89,8 +109,8 @@ func (x *Executor) saveChecked(options *pebble.WriteOptions) error {
 }
 
 func (x *Executor) saveCheckedUpTo(agreed uint64, options *pebble.WriteOptions) error {
-	for _, block := range x.differing {
-		agreed = min(agreed, block-1)
+	for _, first := range x.differing {
+		agreed = min(agreed, first.block-1)
 	}
 	return statedb.Save(x.Store.Db, statedb.Key(statedb.CheckedKey), agreed, options)
 }
@@ -106,7 +126,7 @@ func (x *Executor) checkUpToHead(ctx context.Context) error {
 	x.lock.Lock()
 	from, acknowledged := x.checked+1, slices.Collect(maps.Keys(x.acknowledged))
 	for _, group := range acknowledged {
-		from = min(from, cmp.Or(x.differing[group], from))
+		from = min(from, cmp.Or(x.differing[group].block, from))
 	}
 	x.lock.Unlock()
 	if from > x.Head.Number && acknowledged == nil {
@@ -245,15 +265,19 @@ func (x *Executor) reopenVoided(d *wire.Decided) error {
 	return x.Journal.Blame(err)
 }
 
-// describeDifference returns the incident of a group whose results differ from the journal from a block on.
-func (x *Executor) describeDifference(group common.Hash, block uint64) statedb.Incident {
-	name := "the group " + group.String()
+// describeDifference returns the incident of a group that the guard has stopped.
+func (x *Executor) describeDifference(group common.Hash, first difference) statedb.Incident {
+	kind, block, name := IncidentDiffers, first.block, "the group "+group.String()
 	if parties := x.Registry.Standing(group).Parties; parties != nil {
 		name = x.Manager.ListNames(parties)
 	}
 	text := fmt.Sprintf("running block %d again has given other results for %s than this node has served, so it has stopped their "+
 		"contracts; once that is acknowledged, it serves the new results", block, name)
-	return statedb.Incident{ID: crypto.Keccak256Hash([]byte(IncidentDiffers), group[:], wire.Number(block)), Kind: IncidentDiffers, Block: block, Text: text}
+	if first.isClash() {
+		kind, text = IncidentClash, describeClash(first.clash, block, name)
+	}
+	id := crypto.Keccak256Hash([]byte(kind), group[:], wire.Number(block))
+	return statedb.Incident{ID: id, Kind: kind, Block: block, Transaction: first.clash, Text: text}
 }
 
 // differences returns the incidents of the guard, by group.
@@ -261,8 +285,8 @@ func (x *Executor) differences() map[common.Hash]statedb.Incident {
 	x.lock.RLock()
 	defer x.lock.RUnlock()
 	all := map[common.Hash]statedb.Incident{}
-	for group, block := range x.differing {
-		all[group] = x.describeDifference(group, block)
+	for group, first := range x.differing {
+		all[group] = x.describeDifference(group, first)
 	}
 	return all
 }

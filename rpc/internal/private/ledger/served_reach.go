@@ -14,11 +14,15 @@ import (
 
 // judgeServed refuses if the guard has stopped one of some groups or one that they depend on, or any if none is given.
 func (l *Ledger) judgeServed(groups ...common.Hash) error {
-	for stopped, block := range l.differing {
+	for stopped, first := range l.differing {
+		block := first.block
 		heirs := l.heirsOf(stopped, block)
 		if len(groups) == 0 || slices.ContainsFunc(groups, func(group common.Hash) bool { return l.dependsOn(group, heirs, block) }) {
-			return refusal(ReasonStopped, "a private group is stopped, as its results in block %d differ from those that this node has "+
-				"served: see `quorumkit status`", block)
+			cause := "differ from those that this node has served"
+			if first.isClash() {
+				cause = "may differ from those of its other parties"
+			}
+			return refusal(ReasonStopped, "a private group is stopped, as its results in block %d %s: see `quorumkit status`", block, cause)
 		}
 	}
 	return nil

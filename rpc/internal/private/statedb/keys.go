@@ -23,6 +23,7 @@ const (
 	AnnouncedKey = 'v' // AnnouncedName, block: the announcement
 	ReadsKey     = 'R' // hash of parties, block: set if one of their transactions has looked for a contract of a wider group
 	OnTrustKey   = 'z' // address, block: the witnesses, if this node has only their word that the contract was ever created
+	ClashKey     = 'C' // hash of a marker, block: set if its result may differ on other parties; see NoteTaken
 
 	SumKey      = 'l' // address: the sum behind the contract's latest digest
 	CodeKey     = 'c' // hash: code
@@ -39,6 +40,7 @@ const (
 	UntaggedKey = 'q' // hash of parties, position: hash of a marker without a tag that has run
 	ListedKey   = 'y' // position in a checkpoint's list, or hash of parties once their list is stored: hash of the parties; see SaveList
 	IncidentKey = 'i' // kind and sender: Incident
+	KeyLossKey  = 'L' // position of a retirement: KeyLoss
 
 	IndexedKey       = 'I' // last block in the index of logs
 	UntaggedUntilKey = 'Q' // last block in the index of markers without tags

@@ -71,7 +71,7 @@ func (r *StoredBlock) accountsWithoutCreator() (accounts []common.Address) {
 }
 
 // MayBeOldChild reports whether a factory may have created a contract before its group's cutoff, when version 1 recorded no
-// children. The two then had the same parties at first. A forged handover can arrange that too, which SECURITY.md states as a limit.
+// children. The two then had the same parties at first. A forged handover can arrange that too, which finality-limits.md states as a limit.
 func (s *State) MayBeOldChild(a, factory common.Address, cutoff uint64) (bool, error) {
 	first, err := FirstBlockOf(s.From, a)
 	if err != nil || first > cutoff {

@@ -104,7 +104,7 @@ func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (
 	}
 	isInvented, inventedErr := r.State.IsInvented(address, &t.Transaction)
 	if err := errors.Join(protectedErr, inventedErr); isProtected && !(isInvented && p.IsTagged) || err != nil {
-		return ErrAddressTaken, err
+		return ErrAddressTaken, errors.Join(err, r.State.NoteTaken(t, address))
 	}
 	if p.IsExtension {
 		refusal, err = r.lockForExtension(t, p, address)
