@@ -78,6 +78,20 @@ def state(page: Page, node: str) -> Any:
     return row(page, node).locator(".state")
 
 
+def test_decision_shows_its_warnings_as_text(page: Page) -> None:
+    expect(page.locator(".decisions li")).to_have_count(1)
+    shown = page.evaluate("""async () => {
+        const module = (name) => import(new URL(name, document.querySelector("script[type=module]").src));
+        const { validators } = await module("validators.js");
+        const { state } = await module("live.js");
+        const [card, update] = validators();
+        state.decisions[0].warnings.push("only <b>bank</b> vouches");
+        update();
+        return card.textContent;
+    }""")
+    assert "warning only <b>bank</b> vouches" in shown
+
+
 def test_page_shows_blocks_and_transactions(network: RunningNetwork, page: Page) -> None:
     expect(page.locator("h1")).to_have_text("All 5 nodes are in sync")
     expect(page.locator(".reasons")).to_have_text("A decision waits for you: make node5 a validator")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import re
 import shutil
@@ -11,10 +12,16 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from quorumkit.errors import RpcError
+from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
+from quorumkit.ethereum.hashing import keccak256_hex
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.operations.exports.state import addresses_in_blocks
+from quorumkit.operations.network import load_network
+from quorumkit.util.reporting import silent
 from support.members import edit_spec, own_status, running_members, waiting_for
 from support.networks import brought_up, eventually, quorumkit
 from support.outages import OUTAGES, write_during
-from support.private_client import STORAGE, Client
+from support.private_client import GAS, STORAGE, Client
 from support.private_contracts import problem_of
 from support.releases import FIRST_WITH_TAGS, release_environment
 
@@ -77,6 +84,7 @@ def test_restored_node_waits_for_its_party_and_a_lost_payload_is_voided(tmp_path
         for member in (insurer, carrier):
             member.up()
         decision = waiting_for(carrier, "void-")
+        assert "warning: this undoes no result that your node has served" in carrier.on_node("votes").out
         assert f"{lost['transactionHash']} of insurer" in carrier.on_node("votes approve", decision, code=3).out
         carrier.on_node("votes decline", decision)
         insurer.on_node("votes approve", waiting_for(insurer, decision), code=3)
@@ -89,6 +97,74 @@ def test_restored_node_waits_for_its_party_and_a_lost_payload_is_voided(tmp_path
             assert party.receipt(lost["transactionHash"])["status"] == "0x0"
             assert party.receipt(missed["transactionHash"]) == missed
         carrier.assert_invariants()
+
+
+def test_node_from_before_its_new_tm_key_refuses_what_it_has_lost(tmp_path):
+    with running_members(tmp_path, 2) as (bank, insurer):
+        first, key = client_of(bank, "/private/insurer"), AccountKey.fresh()
+        logging = "0x625f5fa05f526003601df3"  # a contract that emits an empty event at each call
+        contract, chain_id = first.receipt(first.send(data=logging))["contractAddress"], int(first("eth_chainId"), 16)
+        path = f"/private/group/{chain_id}"
+
+        def write():
+            sender = client_of(bank, path)
+            signed = sign(
+                Transaction(chain_id, sender.nonce(key.account), GAS, bytes.fromhex(contract[2:]), 0, b"1"), key
+            )
+            receipt = sender.receipt(sender("eth_sendRawTransaction", signed.raw))
+            node = client_of(insurer, path)
+            eventually(lambda: int(node("eth_blockNumber"), 16) >= int(receipt["blockNumber"], 16), "the block")
+            assert node.receipt(signed.hash) == receipt
+            return receipt
+
+        before = write()
+        restore = back_up(insurer, tmp_path / "backup")
+        insurer.on_node("keys rotate --key tm", code=3)
+        approved = bank.on_node("votes approve", waiting_for(bank, "parties-"))
+        assert f"insurer has the new TM key {own_status(insurer)['tm_key']}" in approved.err
+        insurer.on_node("keys rotate --key tm")
+        lost = write()
+
+        insurer.down()
+        restore()
+        refused = quorumkit("up", insurer.path)
+        assert (refused.code, "loses their receipts and events" in refused.err) == (1, True), refused
+        problem_of(insurer, "results_lost")
+        assert "does not bring back the private receipts" in insurer.on_node("keys rotate --key tm --again").err
+        proposed = bank.on_node("votes approve", waiting_for(bank, "hand-over-insurer"), code=3)
+        assert f"insurer has the new TM key {own_status(insurer)['tm_key']}" in proposed.err
+        assert "only bank vouches" in insurer.on_node("votes approve", waiting_for(insurer, "parties-")).err
+        after, node = write(), client_of(insurer, path)
+
+        assert len(client_of(bank, path)("eth_getLogs", {"fromBlock": "0x0", "address": contract})) == 3
+        for request in (
+            ("eth_getLogs", {"fromBlock": "0x0", "address": contract}),
+            ("eth_getLogs", {"fromBlock": "0x0"}),
+            ("eth_getTransactionReceipt", lost["transactionHash"]),
+            ("eth_getBlockReceipts", lost["blockNumber"]),
+            ("eth_getBlockByNumber", lost["blockNumber"], True),
+        ):
+            with pytest.raises(RpcError, match="has lost the private results of the blocks"):
+                node(*request)
+        [past] = insurer.on_node("private list --json").json["nodes"].values()
+        [(start, end)] = past["lost_blocks"]
+        assert past["earlier_payloads"] == "never"
+        assert node.receipt(before["transactionHash"]) == before
+        assert (
+            node("eth_getLogs", {"fromBlock": "0x0", "toBlock": hex(start - 1), "address": contract}) == before["logs"]
+        )
+        assert node("eth_getLogs", {"fromBlock": hex(end + 1), "address": contract}) == after["logs"]
+
+        search = addresses_in_blocks(
+            load_network(NetworkDirectory(insurer.path)), "node2", [keccak256_hex(b"")], silent
+        )
+        assert asyncio.run(search) == frozenset()  # an export looks through all blocks
+
+        checked = quorumkit("check", "--timeout", "0", insurer.path)
+        assert (checked.code, "has lost the private receipts" in checked.out) == (1, True), checked
+        [incident] = node("quorumkit_privateStatus")["incidents"]
+        insurer.on_node("private acknowledge", incident["id"])
+        insurer.assert_invariants()
 
 
 @pytest.mark.slow

@@ -105,7 +105,7 @@ def test_private_groups():
     incident = {"id": "0x" + "ab" * 32, "text": "it was late"}
     status = {
         "held": [{"since": 0, "text": "a payload is missing"}],
-        "incidents": [incident | {"kind": kind} for kind in ("left_out", "rewritten", "lost")],
+        "incidents": [incident | {"kind": kind} for kind in ("left_out", "rewritten", "lost", "clash", "key_lost")],
         "failing": ["a vote fails"],
         "disputes": [{"change": "0x" + "ab" * 20, "text": "the copies may differ"}],
         "notFinal": [{"outdated": [], "text": "bank has not signed"}],
@@ -115,6 +115,8 @@ def test_private_groups():
     assert_ends("group_held", during, after)
     assert_ends("party_left_out", during, after)
     assert_ends("results_rewritten", during, after)
+    assert_ends("address_taken", during, after)
+    assert_ends("results_lost", during, after)
     assert_ends("payload_lost", during, after)
     assert_ends("hand_over_fails", during, after)
     assert_ends("removal_disputed", during, after)

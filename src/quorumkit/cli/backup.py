@@ -406,6 +406,11 @@ def _show_restored(
     from quorumkit.platforms.launch import COPIES, read_launch
 
     notes = notes_on(directory_at(directory.path), restored.nodes)
+    if restored.spec.transaction_manager is not None:
+        notes.append(
+            "private transactions since the backup come back only from other parties that still have them, and not at "
+            "all if the node has got a new TM key since; use the newest backup"
+        )
     backed_up = restored.checked.backed_up
     if restored.checked.fault:
         warn(f"a node cannot start from this backup as it is: {restored.checked.fault}")

@@ -83,7 +83,8 @@ def list_(name: str | None, limit: int | None, after: str | None, directory: Net
     that `verify` and `check` create have a note.
 
     Contracts with the same parties are a group. Append its path to a party's JSON-RPC URL to get the private URL that
-    follows the group when its parties change. A group is final once no party can change its results any more.
+    follows the group when its parties change. SECURITY.md says what is promised for a final group. That promise is
+    weaker on a node that has taken payloads of earlier releases, which the line below the groups shows.
 
     \b
     quorumkit private list
@@ -124,6 +125,7 @@ def _show(overview: Overview, *, is_first_page: bool) -> None:
     if groups := [[listed(g.parties), str(g.chain_id), "yes" if g.final else "no", g.path] for g in overview.groups]:
         print_line("")
         print_table(["GROUP", "CHAIN ID", "FINAL", "PATH OF ITS URL"], groups)
+    _show_pasts(overview)
     for proposal in overview.pending:
         awaited = f"the approval of {listed(proposal.missing)}" if proposal.missing else "the state to arrive"
         print_line(f"change {proposal.address} waits for {awaited}")
@@ -135,6 +137,30 @@ def _show(overview: Overview, *, is_first_page: bool) -> None:
         warn(group.text)
     for reason in (*overview.paused, *overview.unreachable.values()):
         warn(f"contracts may be missing: {reason}")
+
+
+def _show_pasts(overview: Overview) -> None:
+    """Says whether the nodes have taken payloads of earlier releases, and which blocks they have lost."""
+    labels = {party.name: party.alias for party in overview.parties.values() if party.alias}
+    words = {
+        "never": "never taken by",
+        "taken": "once taken by",
+        "accepted": "still accepted by",
+        "unknown": "not reported by",
+    }
+    names: dict[str, list[str]] = {}
+    for name, past in overview.nodes.items():
+        names.setdefault(words[past.earlier_payloads], []).append(labels.get(name, name))
+    if overview.groups:
+        print_line(
+            "payloads of earlier releases: " + "; ".join(f"{how} {', '.join(each)}" for how, each in names.items())
+        )
+    for name, past in overview.nodes.items():
+        for first, last in past.lost_blocks:
+            blocks = f"from block {first} on" if last is None else f"of the blocks {first} to {last}"
+            warn(
+                f"{labels.get(name, name)} has lost the private results {blocks} in a restore; other parties have them"
+            )
 
 
 def _state(contract: Contract) -> str:
@@ -325,10 +351,11 @@ def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False, has_w
 
 @private.command()
 @click.argument("change")
+@click.option("--yes", is_flag=True, help="Do not ask before an approval that rests on trust in others.")
 @directory_option
 @dry_run_option
 @json_option
-def approve(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) -> None:
+def approve(change: str, yes: bool, directory: NetworkDirectory, dry_run: bool, as_json: bool) -> None:
     """Approve a change of parties that another operator proposed. `quorumkit private list` shows its address.
 
     `quorumkit votes approve` does the same by id. The exit code is 3 while further approvals are missing. If you have
@@ -338,11 +365,23 @@ def approve(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bo
     quorumkit private approve 0x6c7e…
     kubectl exec mynet-2 -- quorumkit private approve 0x6c7e…
     """
+    from quorumkit.cli.votes import asks, confirm_final
     from quorumkit.operations.privacy.private import vote
 
+    shown: list[str] = []
+
+    def confirm(subject: str, warnings: Sequence[str]) -> None:
+        if asks(yes=yes, as_json=as_json):
+            shown.extend(warnings)
+            for warning in warnings:
+                warn(warning)
+            confirm_final(subject)
+
     with ProgressLine(quiet=as_json) as progress:
-        result = _with_nodes(directory, lambda nodes: vote(nodes, change, progress, approves=True, dry_run=dry_run))
-    _report([result], dry_run=dry_run, as_json=as_json)
+        result = _with_nodes(
+            directory, lambda nodes: vote(nodes, change, progress, approves=True, dry_run=dry_run, confirm=confirm)
+        )
+    _report([result], dry_run=dry_run, as_json=as_json, has_warned=bool(shown))
 
 
 @private.command()
@@ -373,7 +412,7 @@ def decline(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bo
 @directory_option
 @json_option
 def acknowledge(incident: str, directory: NetworkDirectory, as_json: bool) -> None:
-    """End the problem about a rewritten result or a party that was left out. `quorumkit status` shows its id.
+    """End the problem about changed or lost results, or a party that was left out. `quorumkit status` shows its id.
 
     \b
     quorumkit private acknowledge 3f9c2a71b0de

@@ -64,6 +64,8 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
         print_line(f"{decision.id}: {decision.subject}{' (cannot be undone)' if decision.final else ''}")
         if decision.kind != "hand-over" or decision.declined:
             print_line(f"  {_count(decision)}")
+        for warning in decision.warnings:
+            print_line(f"  warning: {warning}")
         if decision.waits_for:
             print_line(f"  waits for you: quorumkit votes approve {decision.id}")
     for reason in [] if as_json else unread:
@@ -83,7 +85,8 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
 def approve(name: str, nodes: OpenNetwork, force: bool, yes: bool, as_json: bool) -> None:
     """Vote for an open decision, with the same checks as the command that proposed it.
 
-    The exit code is 3 while further votes or steps are missing, and 0 if the decision has passed, now or before.
+    The exit code is 3 while further votes or steps are missing, and 0 if the decision has passed, now or before. On a
+    terminal, the command first asks if the decision has a warning or cannot be undone.
 
     \b
     quorumkit votes approve add-node5

@@ -16,6 +16,7 @@ from typing import Any
 
 from quorumkit.dashboard.clients import Clients
 from quorumkit.errors import RpcError
+from quorumkit.ethereum.client_errors import LOST_BLOCKS, is_one_of
 from quorumkit.ethereum.rpc import PRUNED_HISTORY, UNAUTHORIZED, Client, expecting, quantity
 
 PAGE = 25
@@ -119,7 +120,8 @@ class History:
             try:
                 events = await self._read(first, last)
             except RpcError as error:
-                if first == last < newest and newest_first and error.code == PRUNED_HISTORY:
+                is_gone = error.code == PRUNED_HISTORY or is_one_of(error, LOST_BLOCKS)
+                if first == last < newest and newest_first and is_gone:
                     return
                 if first == last or error.code == UNAUTHORIZED:
                     raise

@@ -41,6 +41,9 @@ IMPORT_STOPPED = ("failed to parse", "failed to insert")  # eth/api_admin.go, Im
 REORGING = ("beacon syncer reorging",)  # eth/downloader/skeleton.go
 """The client is switching to another head, and accepts the next one a moment later."""
 
+LOST_BLOCKS = ("has lost the private results",)  # rpc/internal/private/ledger/lost_blocks.go
+"""The node was restored from before a rotation of its TM key, and will never have the answer."""
+
 
 def is_one_of(error: RpcError, messages: Iterable[str]) -> bool:
     """Returns whether a client answered with one of these messages."""

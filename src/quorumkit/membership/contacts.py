@@ -163,5 +163,9 @@ def _renewal(named: Collection[str] | None) -> str:
     # A new account comes with a new validator key. The parties approve a TM key only once all others are accepted.
     keys = [key for key in ("account" if "account" in named else "validator", "tm") if key in named]
     commands = " and then ".join(f"`quorumkit keys rotate --key {key} --again`" for key in keys)
-    parties = "; the other parties then give your contracts back, in `quorumkit votes`" if "tm" in keys else ""
+    loss = (
+        "; the other parties then give your contracts back, in `quorumkit votes`, but this node loses their "
+        "receipts and events since the earlier change of its TM key, and the contracts that have no other party"
+    )
+    parties = loss if "tm" in keys else ""
     return f"run {commands or '`quorumkit keys rotate --key KEY` for each key that has changed since'}{parties}"

@@ -94,6 +94,18 @@ OF_THE_NODE: Mapping[str, Kind] = {
         is_confidential=True,
         checklist="private",
     ),
+    "results_lost": Kind(
+        "it was restored from before a change of its TM key, and lacks the private results since",
+        invariant="private",
+        is_confidential=True,
+        checklist="private",
+    ),
+    "address_taken": Kind(
+        "a new private contract has the address of another group's, so the parties' results may differ",
+        invariant="private",
+        is_confidential=True,
+        checklist="private",
+    ),
     "payload_lost": Kind(
         "it has lost the payload of a private transaction that it has run, and another party waits for it",
         invariant="private",

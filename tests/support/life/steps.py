@@ -383,6 +383,9 @@ class Life:
             return operator.ask("quorumkit_privateStatus").get("held") or []
 
         checks.becomes(held_after_votes, [], f"the held groups of {name}")
+        for incident in operator.ask("quorumkit_privateStatus").get("incidents") or ():
+            if incident["kind"] == "key_lost" and "tm" in tried:
+                operator.run(f"private acknowledge {incident['id']}")
 
     def _give_roles(self):
         """Lets every member send, as new members and observers start without roles."""

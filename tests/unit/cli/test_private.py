@@ -317,7 +317,7 @@ def test_list_shows_groups_and_parties_that_do_not_answer(bank: FakeParties, com
     contract = bank.found(77, "node1", "node2")
     bank.members[1]["alias"] = "insurer"
     bank.silent.add(bank.keys["node2"])
-    assert rows(command("list node1")) == [
+    assert rows(command("list node1"))[:-1] == [
         [contract, "node1, insurer", "waiting for insurer"],
         [""],
         ["GROUP", "CHAIN ID", "FINAL", "PATH OF ITS URL"],
@@ -393,7 +393,7 @@ def test_list_shows_which_groups_are_final(bank: FakeParties, command: Command) 
     node.answers["quorumkit_privateContracts"] = lambda *_: contracts
     group = {"parties": [bank.keys["node3"], bank.keys["node1"]], "outdated": [], "text": "node3 has not signed"}
     node.answers["quorumkit_privateStatus"] = {"notFinal": [group]}
-    assert [row[1:3] for row in rows(command("list node1"))[-2:]] == [["77", "yes"], ["78", "no"]]
+    assert [row[1:3] for row in rows(command("list node1"))[-3:-1]] == [["77", "yes"], ["78", "no"]]
     assert [each["final"] for each in command("list node1 --json").json["groups"]] == [True, False]
 
 
@@ -409,3 +409,19 @@ def test_incident_is_acknowledged_on_each_node_that_has_it(bank: FakeParties, co
     ended = command("acknowledge ABABABABABAB --json").json["acknowledged"]
     assert [each["node"] for each in ended] == ["node1", "node3"]
     assert "no incident is open" in command("acknowledge abababababab").out
+
+
+def test_list_says_which_nodes_have_taken_payloads_of_earlier_releases(bank: FakeParties, command: Command) -> None:
+    bank.found(77, "node1", "node2")
+    statuses = [
+        {"tagsOnly": True, "hadUntagged": False, "lostBlocks": [{"first": 5, "last": 9}]},
+        {"tagsOnly": True, "hadUntagged": True},
+        {"tagsOnly": False, "hadUntagged": False},
+        {"tagsOnly": True},
+    ]
+    for node, status in zip(bank.nodes.values(), statuses, strict=True):
+        node.answers["quorumkit_privateStatus"] = status
+    listed = command("list")
+    assert "never taken by node1; once taken by node2; still accepted by node3; not reported by node4" in listed.out
+    assert "node1 has lost the private results of the blocks 5 to 9" in listed.err
+    assert command("list --json").json["nodes"]["node1"] == {"earlier_payloads": "never", "lost_blocks": [[5, 9]]}

@@ -91,17 +91,20 @@ async def test_parties_of_different_times_complete_each_other():
     assert await all_pages(History(OF_CONTRACT, [Source(Node(logs[:3]), 2), Source(Node(logs[1:]), 3)])) == [logs[::-1]]
 
 
-async def test_node_without_the_old_chain_shows_its_events_and_then_says_so():
+@pytest.mark.parametrize(
+    ("text", "code"), [("pruned history unavailable", 4444), ("has lost the private results", -32000)]
+)
+async def test_node_without_the_old_chain_shows_its_events_and_then_says_so(text, code):
     class Migrated(Node):
         def get_logs(self, query):
             if int(query["fromBlock"], 16) < 40:
-                raise refused("pruned history unavailable", 4444)
+                raise refused(text, code)
             return super().get_logs(query)
 
     history = History(OF_CONTRACT, [Source(Migrated([noted(40)]), 100)])
     found, before = await history.page(None)
     assert [event.log for event in found] == [noted(40)]
-    with pytest.raises(RpcError, match="pruned"):
+    with pytest.raises(RpcError, match=text):
         await history.page(before)
 
 

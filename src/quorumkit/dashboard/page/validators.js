@@ -5,7 +5,7 @@ import { sentence } from "./details.js";
 import { state } from "./live.js";
 import { count } from "./format.js";
 
-function decision({ command, subject, approved, needed, declined = [], missing = [], waits_for: own = [] }) {
+function decision({ command, subject, approved, needed, declined = [], missing = [], warnings = [], waits_for: own = [] }) {
   const tally = [
     `${approved.length} of ${count(needed, "vote")}${approved.length ? `: ${approved.join(", ")}` : ""}`,
     declined.length > 0 && `declined: ${declined.join(", ")}`,
@@ -14,6 +14,7 @@ function decision({ command, subject, approved, needed, declined = [], missing =
   return el("li", {},
     el("p", { class: "subject" }, sentence(subject[0].toUpperCase() + subject.slice(1))),
     el("small", {}, tally.filter(Boolean).join("; ")),
+    warnings.map((text) => el("p", {}, el("span", { class: "state", "data-level": "fair" }, "warning"), " ", text)),
     own.length > 0 && el("p", {},
       el("span", { class: "state", "data-level": "fair" }, "waits for you"), " ",
       el("code", {}, command)));

@@ -88,6 +88,11 @@ def group_problems(status: Mapping[str, Any], *, now: float) -> Iterator[Problem
         remedy = f"settle it with the other parties, then run {command}"
         if each["kind"] == "left_out":
             yield Problem("party_left_out", each["text"], remedy)
+        elif each["kind"] == "clash":
+            yield Problem("address_taken", each["text"], remedy)
+        elif each["kind"] == "key_lost":
+            advice = "restore a later backup, or have your applications read those blocks at another party"
+            yield Problem("results_lost", each["text"], f"{advice}, and run {command}")
         elif each["kind"] == "lost":
             yield Problem("payload_lost", each["text"], f"{_LOST}. If it turns up, run {command}")
         else:

@@ -32,8 +32,9 @@ from quorumkit.errors import (
     RpcError,
     UsageError,
 )
+from quorumkit.ethereum.client_errors import LOST_BLOCKS, is_one_of
 from quorumkit.ethereum.hashing import EMPTY_ROOT, TrieRoot, encode_account, keccak256, keccak256_hex, rlp_encode
-from quorumkit.ethereum.rpc import expecting, quantity
+from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.directory import not_running
 from quorumkit.model.engine import all_engine_profiles
 from quorumkit.model.genesis_state import first_line, numbered_lines
@@ -539,7 +540,7 @@ async def addresses_in_blocks(
         for last in range(newest, -1, -_BATCH_SIZE):
             progress("looking for addresses in blocks", newest - last, newest)
             numbers = range(last, max(-1, last - _BATCH_SIZE), -1)
-            answers = await asyncio.gather(*(rpc.call("eth_getBlockReceipts", hex(number)) for number in numbers))
+            answers = await asyncio.gather(*(_receipts_of(rpc, number) for number in numbers))
             with expecting(f"{name}: eth_getBlockReceipts"):
                 named = {each for receipts in answers for receipt in receipts or () for each in _addresses(receipt)}
             for address in named - looked_at:
@@ -551,6 +552,16 @@ async def addresses_in_blocks(
             if not missing:
                 break
     return frozenset(found)
+
+
+async def _receipts_of(rpc: Rpc, block: int) -> Any:
+    """Returns a block's receipts, or None if a restore has lost them, as earlier blocks may name the addresses."""
+    try:
+        return await rpc.call("eth_getBlockReceipts", hex(block))
+    except RpcError as error:
+        if is_one_of(error, LOST_BLOCKS):
+            return None
+        raise
 
 
 def _addresses(receipt: Mapping[str, Any]) -> Iterator[str]:

@@ -57,6 +57,8 @@ class Decision:
     """The nodes that voted in this command."""
     final: bool = False
     """Whether the change cannot be undone."""
+    warnings: tuple[str, ...] = ()
+    """What this operator risks by approving, and whom it has to trust."""
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -67,6 +69,7 @@ class Motion(ABC):
 
     kind: Kind
     final = False
+    warnings: tuple[str, ...] = ()
     patience = 0.0
     """Seconds within which a vote must show in the tally. After that another node is asked."""
     in_turn = False
@@ -111,6 +114,7 @@ class Motion(ABC):
             waits_for=among(missing & {*tally.own}),
             voted=among(voted),
             final=self.final,
+            warnings=self.warnings,
         )
 
 

@@ -107,7 +107,8 @@ async def answer(
     confirm: Callable[[str], None] = ignore,
 ) -> Answer:
     """Approves or declines the decision with that id, for all of this operator's nodes. `force` skips the checks that
-    the proposing command lets users skip. `confirm` gets the subject of a final change, before the first vote.
+    the proposing command lets users skip. `confirm` gets the subject of a change that is final or has warnings, before
+    the first vote, and after `notify` has got these.
 
     Raises:
         UsageError: there is no such decision, it cannot be declined any more, or this operator has no part in it.
@@ -126,6 +127,10 @@ async def answer(
                 raise UsageError(f"the vote to {passed.subject} has passed, so it cannot be declined any more")
             return Answer(passed, was_open=False)
         (chosen,) = matches
+        if approves and chosen.decision.warnings:
+            for warning in chosen.decision.warnings:
+                notify(warning)
+            confirm(chosen.decision.subject)
         await (chosen.approve() if approves else chosen.decline())
     decision = chosen.decision
     changes = ([], [decision.id]) if approves else ([decision.id], [])
@@ -139,7 +144,8 @@ async def answer(
     opens_votes = decision.kind in ("hand-over", "replacement")
     opened = [each for each in after.values() if each.id not in before]
     further = [each for each in opened if opens_votes or each.kind in ("parties", "hand-over")]
-    return Answer(after.get(decision.id, ended), tuple(further), finder.is_complete)
+    now = replace(after.get(decision.id, ended), warnings=decision.warnings)
+    return Answer(now, tuple(further), finder.is_complete)
 
 
 def _failure(found: Answers[Any]) -> str | None:
@@ -388,9 +394,7 @@ class _Finder:
         except RpcError as error:
             self.unread.append(f"cannot read which private groups are paused: {error.message}")
             return []
-        return [
-            _open(each, each.last_tally(), partial(each.approve_all, self._progress, self._confirm)) for each in motions
-        ]
+        return [_open(each, each.last_tally(), partial(each.approve_all, self._progress)) for each in motions]
 
     async def _party_changes(self, parties: Connections) -> list[_Open]:
         """Returns the open changes of parties, and the removals of expelled members that nobody has proposed yet."""

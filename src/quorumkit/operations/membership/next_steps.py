@@ -6,6 +6,7 @@ They have no open vote that would show them, so `quorumkit votes` lists each as 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 
 from quorumkit.model.decision_ids import ADD_VALIDATOR, CHANGE_KEY, REMOVE_VALIDATOR
 from quorumkit.model.members import Member
@@ -15,6 +16,7 @@ from quorumkit.operations.governance.permissions import role_steps, roles_of
 from quorumkit.operations.governance.validators import ValidatorOverview, address_of, old_addresses
 from quorumkit.operations.governance.voting import Decision, Kind, short
 from quorumkit.operations.privacy.private_contracts import Overview
+from quorumkit.operations.privacy.trust import new_key_warning
 from quorumkit.platforms.handle import Nodes
 
 
@@ -53,7 +55,10 @@ def next_hand_over(
         return None
     listed = " and ".join(filter(None, [", ".join(things[:-1]), things[-1]]))
     subject = f"pass the {listed} of {member.label}'s old keys on to its new ones"
-    return own_step(f"hand-over-{member.label}", subject, set[str]().union(*owners.values()))
+    decision = own_step(f"hand-over-{member.label}", subject, set[str]().union(*owners.values()))
+    if "private contracts" in things and not member.own and (key := member.identity.tm_key):
+        return replace(decision, warnings=(new_key_warning(member.label, key),))
+    return decision
 
 
 def without_role(nodes: Nodes, rules: RulesState | None) -> set[str]:

@@ -40,6 +40,7 @@ from quorumkit.operations.membership.hand_over import Succession, hand_over, par
 from quorumkit.operations.membership.identity_approval import approve_identity
 from quorumkit.operations.privacy.finality import private_status
 from quorumkit.operations.privacy.private_contracts import (
+    NodePast,
     Page,
     can_change_parties,
     counted,
@@ -216,7 +217,8 @@ def _needs_approval(nodes: OpenNetwork, key: KeyKind, *, stolen: bool) -> bool:
 
 async def _check_no_handover(nodes: OpenNetwork, name: str, *, stolen: bool, notify: Notify) -> None:
     """Raises NodeError while contracts are on their way to the present TM key, unless that key is stolen. Nobody hands
-    them to a former key, so they would stay paused on this node. Names the decisions that would go on without it."""
+    them to a former key, so they would stay paused on this node. Names the decisions that would go on without it, and
+    the results that a restore has lost."""
     try:
         status = await private_status(nodes, name)
     except (NotRunningError, RpcError) as error:
@@ -225,6 +227,12 @@ async def _check_no_handover(nodes: OpenNetwork, name: str, *, stolen: bool, not
             raise NodeError(text, hint="repeat the command when `quorumkit private list` answers") from error
         notify(text)
         return
+    for first in (first for first, last in NodePast.read(status).lost_blocks if last is None):
+        notify(
+            f"a new key does not bring back the private receipts and events from block {first} on, as a later "
+            f"backup would; {nodes.label(name)}'s contracts take no transactions until their other parties have "
+            "given them back in `votes`"
+        )
     for text in status.get("failing") or ():
         notify(f"once {nodes.label(name)} has a new key, the other parties can end this without its check: {text}")
     for hold in status.get("held") or ():
@@ -241,6 +249,7 @@ async def _announce_contracts(nodes: OpenNetwork, name: str, notify: Notify) -> 
     others = dict.fromkeys(party for each in contracts for party in each.parties if party.name != name)
     if shared := [each for each in contracts if not others.keys().isdisjoint(each.parties)]:
         notify(f"no transactions can go to {counted(shared)} until the new key is approved by {listed(others)}")
+        notify("until then they can decide on these contracts without this node, so agree on a time with them")
 
 
 async def rotate(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -52,24 +52,23 @@ class VoidMotion(Motion):
     final = True
     patience = TIMEOUT  # a node that has voted is never asked again
 
-    def __init__(self, clients: Connections, hold: _Hold, own: Sequence[str], known: Mapping[str, Party]) -> None:
-        """`own` are this operator's nodes that wait for the payloads, and `known` all members by key."""
-        self._clients, self._hold, self._own = clients, hold, own
+    def __init__(self, clients: Connections, holds: Mapping[str, _Hold], known: Mapping[str, Party]) -> None:
+        """`holds` has this operator's nodes that wait for the payloads, and `known` all members by key."""
+        hold = min(holds.values(), key=lambda each: each["since"])
+        self._clients, self._hold, self._own = clients, hold, [*holds]
         self._parties = parties_with(known, hold["parties"])
         self._names = {party.key: party.name or party.key for party in (*self._parties, *known.values())}
         sender = known.get(hold["sender"]) or f"the account {hold['account']}"
         more = f" and {hold['count'] - 1} more" if hold["count"] > 1 else ""
         subject = (
             f"void the private transaction {hold['transaction']} of {sender}{more}, so that the group of "
-            f"{listed(self._parties)} goes on; if a payload was lost after it had run, results from block "
-            f"{hold['block']} on change, so approve only if no party can return with the payload"
+            f"{listed(self._parties)} goes on"
         )
         if further := hold.get("further"):
             subject += f"; it also voids {', '.join(further)}{' and others' * (len(further) < hold['count'] - 1)}"
         if others := hold.get("otherGroups"):
             subject += f"; the vote is also cast in {others} more group{'s' * (others > 1)} with a party that has left"
-        for party in parties_with(known, hold.get("notAsked", ())):
-            subject += f"; {party} has a new key and is not asked, so it may get other results; let it vote first"
+        self.warnings = tuple(_void_warnings(holds.values(), known))
         labels = {party.name: party.alias for party in self._parties}
         super().__init__(f"void-{short(hold['id'])}", subject, lambda name: labels.get(name) or name)
 
@@ -101,13 +100,30 @@ class VoidMotion(Motion):
             for name in tally.own:
                 await self.approve(name, approves=False)
 
-    async def approve_all(self, progress: Progress, confirm: Callable[[str], None]) -> None:
+    async def approve_all(self, progress: Progress) -> None:
         """Votes for all of this operator's nodes. Raises the errors of `decide`, and WaitTimeoutError."""
-        confirm(self.subject)
         async with time_limit(self._clients, "the vote"):
             await fund_voters(self._clients, self._parties)
             progress("voting to void the transaction")
             await decide(self, silent)
+
+
+def _void_warnings(holds: Collection[_Hold], known: Mapping[str, Party]) -> Iterator[str]:
+    """Yields what a vote risks on the nodes with these holds. Earlier releases do not say what they have served."""
+    served = {hold.get("hasServed") for hold in holds}
+    change = f"the group's results from block {min(hold['block'] for hold in holds)} on change"
+    if True in served:
+        effect = f"this undoes a result that your node has served, and {change}"
+    elif None in served:
+        effect = f"if a payload was lost after it had run, {change}"
+    else:
+        effect = "this undoes no result that your node has served, unless the node was restored from a backup since"
+    yield f"{effect}; approve only if no party can return with the payload, also from a backup"
+    for party in parties_with(known, {key for hold in holds for key in hold.get("absent", ())}):
+        advice = "; if it is honest, allow it first" if party.membership == "denied" else ""
+        yield f"{party} is not asked, so it may keep other results than yours{advice}"
+    for party in parties_with(known, {key for hold in holds for key in hold.get("notAsked", ())}):
+        yield f"{party} has a new key and is not asked, so it may get other results; let it vote first"
 
 
 async def void_motions(clients: Connections) -> list[VoidMotion]:
@@ -130,7 +146,7 @@ async def void_motions(clients: Connections) -> list[VoidMotion]:
             name, hold = min(holds.items(), key=lambda each: each[1]["since"])
             if hold["approved"] or time.time() - hold["since"] >= HELD_SECONDS:
                 known = {party.key: party for party in await members_seen_by(clients.answers[name])}
-                motions.append(VoidMotion(clients, hold, [*holds], known))
+                motions.append(VoidMotion(clients, holds, known))
     return motions
 
 

@@ -37,6 +37,7 @@ from quorumkit.operations.privacy.private_contracts import (
     warnings_of,
     with_checksum,
 )
+from quorumkit.operations.privacy.trust import approval_warnings, new_key_warnings
 from quorumkit.operations.senders import (
     DEPLOY_GAS,
     PRICE_MARGIN,
@@ -103,7 +104,8 @@ class PartyChange:
     address: str | None = None
     """Address of the change, for approvals; None if it was not proposed."""
     warnings: tuple[str, ...] = ()
-    """Contracts that can no longer use another contract after the change, or that get another chain id."""
+    """Contracts that can no longer use another contract after the change, or that get another chain id, and whom
+    an approval trusts."""
     group: GroupAfter | None = None
 
     @property
@@ -367,6 +369,7 @@ async def _plan_change(
     with expecting(proposer):
         voters = overview.parties_of(answer["voters"])
         warnings, group_after = warnings_of(answer), GroupAfter.read(answer)
+    warnings += new_key_warnings(before, after, clients.nodes.tm_keys.values())
     missing = tuple(party for party in voters if party.key not in clients.nodes.tm_keys.values())
     return Step(
         PartyChange(addresses, before, after, missing, None, warnings, group_after), proposer, arguments, voters
@@ -434,9 +437,16 @@ async def _propose_and_approve(clients: Connections, step: Step) -> PartyChange:
 
 
 async def vote(
-    clients: Connections, address: str, progress: Progress, *, approves: bool, dry_run: bool = False
+    clients: Connections,
+    address: str,
+    progress: Progress,
+    *,
+    approves: bool,
+    dry_run: bool = False,
+    confirm: Callable[[str, Sequence[str]], None] | None = None,
 ) -> PartyChange:
     """Approves an open change for all voters among `clients`, or declines it. It also corrects the answer to a notice.
+    `confirm` gets the subject and the warnings before an approval that rests on trust in others.
 
     Raises:
         UsageError: the nodes know no such change.
@@ -455,19 +465,20 @@ async def vote(
     if is_reversed and not proposal.notice:
         raise _ended(address, proposal.state)
     missing = tuple(party for party in proposal.missing if approves and party.key not in clients.nodes.tm_keys.values())
-    warnings = proposal.warnings if approves else (_IF_DECLINED,) if proposal.notice else ()
+    motion = PartyMotion.of(clients, proposal)
+    warnings = (*proposal.warnings, *motion.warnings) if approves else (_IF_DECLINED,) if proposal.notice else ()
     change = PartyChange(
         proposal.contracts, proposal.before, proposal.after, missing, address, warnings, proposal.group
     )
     if dry_run or not (is_reversed or proposal.state in _UNDER_WAY):
         return change
+    if confirm and approves and motion.warnings:
+        confirm(motion.subject, warnings)
     progress("voting")
     async with time_limit(clients):
         if is_reversed:
             await _correct_answer(clients, proposal, approves=approves)
             return change
-
-        motion = PartyMotion.of(clients, proposal)
         if approves:
             await fund_voters(clients, [*{*proposal.before, *proposal.after}])
             return replace(change, missing=await motion.approve_all())
@@ -514,7 +525,9 @@ class PartyMotion(Motion):
             voters, absent = [], listed(proposal.missing)
             subject += f", which the others have done without {absent}; approve if they had denied it, and only then"
             subject += f"; {_IF_DECLINED}"
-        return cls(clients, proposal.address, [*voters, *proposal.missing], subject)
+        motion = cls(clients, proposal.address, [*voters, *proposal.missing], subject)
+        motion.warnings = approval_warnings(proposal, clients.nodes.tm_keys.values())
+        return motion
 
     async def tally(self) -> Tally:
         change = await self._wait(self._own[0], lambda _: True)

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import sys
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal
 
 from quorumkit.errors import NodeError, RpcError, UsageError, is_unknown_method
@@ -145,6 +145,28 @@ class NotFinal:
 
 
 @dataclass(frozen=True)
+class NodePast:
+    """What limits the finality of all of a node's groups."""
+
+    earlier_payloads: Literal["never", "taken", "accepted", "unknown"] = "unknown"
+    """Whether the node has run payloads of earlier releases. It is `accepted` for as long as the node would run a new
+    one, and `unknown` if its release does not tell."""
+    lost_blocks: tuple[tuple[int, int | None], ...] = ()
+    """The first and last blocks of each span whose private results a restore has lost. The last is None until the node
+    has a new TM key."""
+
+    @staticmethod
+    def read(status: Mapping[str, Any]) -> NodePast:
+        """Reads it from an answer to `quorumkit_privateStatus`."""
+        lost = tuple((each["first"], each["last"]) for each in status.get("lostBlocks") or ())
+        if status.get("tagsOnly") is False:
+            return NodePast("accepted", lost)
+        if "hadUntagged" not in status:
+            return NodePast("unknown", lost)
+        return NodePast("taken" if status["hadUntagged"] else "never", lost)
+
+
+@dataclass(frozen=True)
 class Page:
     """Part of the list of contracts, which is sorted by address."""
 
@@ -170,6 +192,7 @@ class Overview:
     not_final: tuple[NotFinal, ...] = ()
     paused: tuple[str, ...] = ()
     """A sentence for each group that is paused on a node, which may therefore lack some of its contracts."""
+    nodes: Mapping[str, NodePast] = field(default_factory=dict)
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -179,6 +202,7 @@ class Overview:
             "unreachable": dict(self.unreachable),
             "not_final": [asdict(group) for group in self.not_final],
             "paused": [*self.paused],
+            "nodes": {name: asdict(past) for name, past in self.nodes.items()},
             "next": self.next,
         }
 
@@ -366,6 +390,7 @@ class _Answers:
     is_behind: bool
     not_final: list[dict[str, Any]]
     paused: list[str]
+    past: NodePast
 
 
 async def _ask(name: str, rpc: Rpc, page: Page | None, *, is_behind: bool) -> _Answers:
@@ -387,11 +412,13 @@ async def _ask(name: str, rpc: Rpc, page: Page | None, *, is_behind: bool) -> _A
     except RpcError as error:
         if not is_unknown_method(error):  # earlier releases have it only on the socket
             raise
-        return _Answers(members, contracts, proposals, groups, block, is_behind, [], [])
+        return _Answers(members, contracts, proposals, groups, block, is_behind, [], [], NodePast())
     with expecting(name):
         is_behind, not_final = bool(status.get("behind")), status.get("notFinal") or []
         paused = [f"on {name}, {hold['text']}" for hold in status.get("held") or ()]
-    return _Answers(members, contracts, proposals, groups, block, is_behind, not_final, paused)
+        return _Answers(
+            members, contracts, proposals, groups, block, is_behind, not_final, paused, NodePast.read(status)
+        )
 
 
 async def _contracts_of(rpc: Rpc, after: str | None, count: int) -> list[dict[str, Any]]:
@@ -435,6 +462,7 @@ def _combine(answers: Mapping[str, _Answers], unreachable: Mapping[str, str]) ->
         known,
         unreachable,
         paused=tuple(text for answer in answers.values() for text in answer.paused),
+        nodes={name: answers[name].past for name in sorted(answers, key=lambda name: (len(name), name))},
         not_final=tuple(
             NotFinal(parties_with(known, keys), parties_with(known, each["outdated"]), each["text"])
             for keys, each in not_final.items()

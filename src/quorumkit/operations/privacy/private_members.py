@@ -71,6 +71,8 @@ class Affected:
         }
         if shared:
             notify(f"{label} is a party of {counted(shared)}; {effects[action]}")
+        if shared and action == "deny":
+            notify(f"if {label} is honest, void no transaction while it is denied, as it could keep other results")
         if action != "deny" and (
             alone := [each for each in self.contracts if {party.name for party in each.parties} == {name}]
         ):

@@ -228,6 +228,29 @@ def test_final_decision_is_confirmed_on_a_terminal(create, monkeypatch):
     assert asked == ["Vote to expel node6? There is no way back once the vote has passed"]
 
 
+@pytest.mark.parametrize("group", ["votes", "private"])
+@pytest.mark.parametrize("option", ["--yes", "--json", "no terminal"])
+def test_offer_names_its_witnesses_and_only_a_terminal_asks(create, monkeypatch, group, option):
+    world, warning = create(with_parties), "node1, node2 vouch for the offered state"
+    [change] = world.run("node1", f"private add-party node3 0x{1:040} --json", code=3)["changes"]
+    ((name, decision),) = world.decisions("node3").items()
+    assert [text.partition(", which")[0] for text in decision["warnings"]] == [warning]
+    assert f"  warning: {warning}" in world.run("node3", "votes")
+
+    def refuse(*_, **__):
+        raise votes.click.exceptions.Exit(9)
+
+    monkeypatch.setattr(votes, "is_terminal", lambda _: True)
+    monkeypatch.setattr(votes.click, "confirm", refuse)
+    command = f"{group} approve {name if group == 'votes' else change['address']}"
+    assert "warning" not in world.run("node2", command, code=3)
+    assert warning in world.run("node3", command, code=9)
+    assert world.decisions("node3")[name]["waits_for"] == ["node3"]
+    monkeypatch.setattr(votes, "is_terminal", lambda _: option != "no terminal")
+    assert warning in str(world.run("node3", f"{command} {option.removeprefix('no terminal')}"))
+    assert world.decisions("node3") == {}
+
+
 def test_expelled_validator_and_only_admin_loses_everything_by_one_decision(create):
     world = create()
     world.run(None, "permissions enable")

@@ -11,7 +11,7 @@ from quorumkit.errors import NodeError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations.network import load_network
 from quorumkit.operations.privacy import private
-from quorumkit.operations.privacy.finality import void_motions
+from quorumkit.operations.privacy.finality import VoidMotion, void_motions
 from quorumkit.util.reporting import silent
 from support.fake_parties import FakeParties
 
@@ -41,22 +41,46 @@ async def test_vote_passes_only_if_the_transaction_was_voided(tmp_path, monkeypa
     async with load_network(NetworkDirectory(tmp_path)).connections() as clients:
         assert not await void_motions(clients)
         hold["since"] -= 60
-        [motion], asked = await void_motions(clients), []
+        [motion] = await void_motions(clients)
         assert motion.decision(motion.last_tally()).waits_for == ("node1", "node2")
-        await motion.approve_all(silent, asked.append)
+        await motion.approve_all(silent)
         assert sorted(hold["approved"]) == sorted(own)
-        assert "0xcd of node5 and 1 more" in asked[0]
-        assert "it also voids 0xef;" in asked[0]
-        assert "node6 has a new key and is not asked" in asked[0]
+        assert "0xcd of node5 and 1 more" in motion.subject
+        assert "it also voids 0xef" in motion.subject
+        assert "node6 has a new key and is not asked" in motion.warnings[-1]
         await motion.decline(await motion.tally())
         assert not hold["approved"]
         vote(other, None, True)
         if reason == VOIDED:
-            await motion.approve_all(silent, asked.append)
+            await motion.approve_all(silent)
             assert (await motion.tally()).passed
         else:
             with pytest.raises(NodeError, match="nothing was voided"):
-                await motion.approve_all(silent, asked.append)
+                await motion.approve_all(silent)
+
+
+@pytest.mark.parametrize(
+    ("served", "start"),
+    [
+        ([False, True], "this undoes a result that your node has served, and the group's results from block 7 on"),
+        ([False, False], "this undoes no result that your node has served"),
+        ([False, None], "if a payload was lost after it had run"),
+    ],
+)
+def test_void_says_what_it_undoes_on_any_node_and_who_is_not_asked(served, start):
+    hold = {
+        "id": "0xab",
+        "parties": ["key"],
+        "transaction": "0xcd",
+        "sender": "key",
+        "block": 7,
+        "count": 1,
+        "since": 0,
+    }
+    holds = {f"node{number}": hold | {"absent": ["key"], "hasServed": each} for number, each in enumerate(served, 1)}
+    effect, absent = VoidMotion(None, holds, {"key": private.Party("key", "bank", "denied")}).warnings
+    assert effect.startswith(start)
+    assert absent.startswith("bank (denied) is not asked, so it may keep other results")
 
 
 async def test_change_of_parties_names_the_hold_that_it_waits_for(tmp_path, monkeypatch):

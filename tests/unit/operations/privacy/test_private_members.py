@@ -34,7 +34,8 @@ async def test_contracts_of_a_stopped_node_are_found_at_the_other_parties(bank: 
     affected.announce("deny", notes.append)
     assert (affected.addresses, affected.has_former_key) == ((shared,), False)
     assert "quorumkit private remove-party node2 --all" in notes[0]
-    assert notes[1:] == ["further private contracts may be affected: node4: cannot be reached"]
+    assert notes[1].startswith("if node2 is honest, void no transaction")
+    assert notes[2:] == ["further private contracts may be affected: node4: cannot be reached"]
 
 
 async def test_denial_names_a_change_that_would_end_without_the_node(bank: FakeParties) -> None:
