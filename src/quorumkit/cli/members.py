@@ -20,7 +20,8 @@ from quorumkit.cli.options import (
     nodes_option,
 )
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, print_table, warn
-from quorumkit.cli.votes import asks, confirm_final, end_hand_over, end_if_open, yes_option
+from quorumkit.cli.questions import asks, confirm_final
+from quorumkit.cli.votes import end_hand_over, end_if_open, yes_option
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.directory import NetworkDirectory
 

@@ -18,7 +18,8 @@ from quorumkit.cli.options import (
     nodes_option,
 )
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
-from quorumkit.cli.votes import asks, end_hand_over
+from quorumkit.cli.questions import asks
+from quorumkit.cli.votes import end_hand_over
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_name

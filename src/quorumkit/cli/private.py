@@ -11,6 +11,7 @@ import click
 
 from quorumkit.cli.options import ListByDefault, Renamed, directory_option, dry_run_option, json_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
+from quorumkit.cli.questions import asks, confirm_final
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
 
@@ -365,7 +366,6 @@ def approve(change: str, yes: bool, directory: NetworkDirectory, dry_run: bool, 
     quorumkit private approve 0x6c7e…
     kubectl exec mynet-2 -- quorumkit private approve 0x6c7e…
     """
-    from quorumkit.cli.votes import asks, confirm_final
     from quorumkit.operations.privacy.private import vote
 
     shown: list[str] = []

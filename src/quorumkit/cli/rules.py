@@ -22,7 +22,8 @@ from quorumkit.cli.options import (
     nodes_argument,
 )
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line
-from quorumkit.cli.votes import asks, confirm_final, end_if_open, outcome_json, yes_option
+from quorumkit.cli.questions import asks, confirm_final
+from quorumkit.cli.votes import end_if_open, outcome_json, yes_option
 from quorumkit.errors import UsageError
 from quorumkit.model.rules import (
     AMSTERDAM,

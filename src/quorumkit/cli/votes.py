@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from quorumkit.cli.options import ListByDefault, json_option, nodes_argument, nodes_option
-from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
+from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
 from quorumkit.cli.private import INCOMPLETE, show_changes
+from quorumkit.cli.questions import asks, confirm_final
 from quorumkit.errors import QuorumkitError
 from quorumkit.model.rules import OPEN_VOTES
 from quorumkit.util.tasks import background_tasks, poll
@@ -179,16 +179,6 @@ def end_hand_over(
         if parties.failures:
             print_line("see `quorumkit private list`; the same command continues")
     end_if_open(decisions, as_json=as_json, complete=complete and not roles and parties.complete)
-
-
-def asks(*, yes: bool = False, as_json: bool = False) -> bool:
-    """Returns whether a command should ask the user. Scripts are never asked."""
-    return not yes and not as_json and is_terminal(sys.stdin)
-
-
-def confirm_final(subject: str) -> None:
-    """Asks before a vote that cannot be undone, and ends the command unless the user agrees."""
-    click.confirm(f"Vote to {subject}? There is no way back once the vote has passed", abort=True, err=True)
 
 
 async def waiting_decisions(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[Decision]:

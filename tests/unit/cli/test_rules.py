@@ -7,7 +7,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from quorumkit.cli import rules, votes
+from quorumkit.cli import questions, rules
 from quorumkit.errors import UsageError
 from support.rules_network import RulesNetwork
 
@@ -64,7 +64,7 @@ def test_fork_has_a_dry_run_and_asks_on_a_terminal(run, monkeypatch):
         == "would vote to move to amsterdam at 2030-01-31T18:00:00Z; there is no way back\n"
     )
     assert "would vote to set the gas limit to 50,000,000" in run("set", "--gas-limit", "50000000", "--dry-run").stdout
-    monkeypatch.setattr(votes, "is_terminal", lambda _: True)
+    monkeypatch.setattr(questions, "is_terminal", lambda _: True)
     refused = run(*fork, answer="n\n")
     assert (refused.exit_code, "There is no way back" in refused.output, run.network.sent) == (1, True, [])
     assert run(*fork, answer="y\n", nodes=["node1"]).exit_code == 3

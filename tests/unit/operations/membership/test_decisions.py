@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from quorumkit.cli import votes
+from quorumkit.cli import questions
 from quorumkit.errors import METHOD_NOT_FOUND, NotRunningError, RpcError
 from quorumkit.model.health import KEYS_OUTDATED
 from quorumkit.model.problems import Problem
@@ -221,8 +221,8 @@ def test_only_validator_adds_a_second_one_by_name_once_it_is_in_sync(create):
 def test_final_decision_is_confirmed_on_a_terminal(create, monkeypatch):
     world, asked = create(), []
     world.run("node1", "members expel node6", code=3)
-    monkeypatch.setattr(votes, "is_terminal", lambda _: True)
-    monkeypatch.setattr(votes.click, "confirm", lambda text, **_: asked.append(text))
+    monkeypatch.setattr(questions, "is_terminal", lambda _: True)
+    monkeypatch.setattr(questions.click, "confirm", lambda text, **_: asked.append(text))
     world.run("node2", "votes approve expel-node6", code=3)
     world.run("node3", "members expel node6 --yes")
     assert asked == ["Vote to expel node6? There is no way back once the vote has passed"]
@@ -238,15 +238,15 @@ def test_offer_names_its_witnesses_and_only_a_terminal_asks(create, monkeypatch,
     assert f"  warning: {warning}" in world.run("node3", "votes")
 
     def refuse(*_, **__):
-        raise votes.click.exceptions.Exit(9)
+        raise questions.click.exceptions.Exit(9)
 
-    monkeypatch.setattr(votes, "is_terminal", lambda _: True)
-    monkeypatch.setattr(votes.click, "confirm", refuse)
+    monkeypatch.setattr(questions, "is_terminal", lambda _: True)
+    monkeypatch.setattr(questions.click, "confirm", refuse)
     command = f"{group} approve {name if group == 'votes' else change['address']}"
     assert "warning" not in world.run("node2", command, code=3)
     assert warning in world.run("node3", command, code=9)
     assert world.decisions("node3")[name]["waits_for"] == ["node3"]
-    monkeypatch.setattr(votes, "is_terminal", lambda _: option != "no terminal")
+    monkeypatch.setattr(questions, "is_terminal", lambda _: option != "no terminal")
     assert warning in str(world.run("node3", f"{command} {option.removeprefix('no terminal')}"))
     assert world.decisions("node3") == {}
 
