@@ -168,6 +168,10 @@ func (l *portLife) changeParties() {
 			request.Remove = append(request.Remove, party)
 		}
 	}
+	if slices.Contains(request.Add, "N") { // the other parties of its former key's copy have to be asked; see 77 in finality-limits.md
+		outdated, _ := l.nodes["N"].WritableParties(contract)
+		request.Add = wire.Union(request.Add, wire.Without(wire.Without(outdated, "C"), parties...))
+	}
 	if _, err := l.nodes[proposer].PlanChange(l.Context(), request); err == nil {
 		l.carryOut(proposer, request)
 	}

@@ -116,6 +116,21 @@ func TestBuyerSeesNoBondsThatATwinCouldTakeBack(t *testing.T) {
 	}
 }
 
+// A has the first creation, and lacks the second, with which the trader's node has got another contract at that address.
+func TestPausedGroupsURLShowsNoContractOfItsTwin(t *testing.T) {
+	t.Parallel()
+	c := newTwins(t, 0)
+	_, unrelated := c.private(c.nodes["A"], 0, nil, box, trader)
+	c.sendWithholding(seller, c.signedAfter(0, decoy, nil, box))
+	c.sendWithholding(seller, c.signedAfter(0, trading, nil, box), "A")
+	c.commit(c.all()...)
+	urls, taken := OpenURLs(t, c.nodes["A"], c.geth, false), crypto.CreateAddress(c.account(3), c.founded(decoy).FirstNonce)
+	const slot = `["%v","0x0","latest"]`
+	c.wantAtPort(urls(c.founded(trading).Path()), "refused: held", "", "eth_getStorageAt", slot, taken)
+	c.wantAtPort(urls(c.founded(trading).Path()), common.Hash{}.Hex(), "", "eth_getStorageAt", slot, unrelated)
+	c.wantAtPort(urls(c.founded(decoy).Path()), common.Hash{}.Hex(), "", "eth_getStorageAt", slot, taken)
+}
+
 // Nothing is withheld. A is in both twins, so the second creation fails there, and succeeds on the trader's node.
 func TestNodeInBothTwinsReportsATakenAddress(t *testing.T) {
 	t.Parallel()

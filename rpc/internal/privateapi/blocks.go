@@ -25,7 +25,7 @@ func (api *API) enter(ctx context.Context, block *rpc.BlockNumberOrHash, scope l
 	if err != nil {
 		return nil, err
 	}
-	return api.gate.Enter(ctx, number, api.atURL(ctx, scope), api.Patience)
+	return api.enterAtURL(ctx, number, scope, api.Patience)
 }
 
 // passPublic leaves a request to geth if the gate has found it public.

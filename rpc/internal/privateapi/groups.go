@@ -88,17 +88,20 @@ func (api *API) awaitGroup(ctx context.Context, chainID uint64, patience time.Du
 	return err
 }
 
-// atURL adds the group of the request's URL to a scope with addresses. If the guard has stopped that group, another group may have
-// these addresses now. Finding the group takes time, so that is left until it matters.
-func (api *API) atURL(ctx context.Context, scope ledger.Scope) ledger.Scope {
-	if u := urlOf(ctx); u != nil && len(scope.Addresses) > 0 && api.HasStoppedGroup() {
-		if g, err := u.latestGroup(ctx, 0); err == nil {
-			scope.ShownBy = g.Parties
-		} else { // it may be any group
-			scope.AllGroups = true
-		}
+// enterAtURL passes the gate for a scope, and then for the group at whose URL its addresses are read. If that group is stopped or held,
+// another group's contract may stand in the place of its own. Finding the group takes time, so that is left until it matters.
+func (api *API) enterAtURL(ctx context.Context, block uint64, scope ledger.Scope, patience time.Duration) (*ledger.View, error) {
+	view, err := api.gate.Enter(ctx, block, scope, patience)
+	u := urlOf(ctx)
+	if err != nil || u == nil || len(scope.Addresses) == 0 || api.KnowsAllContracts() {
+		return view, err
 	}
-	return scope
+	if g, err := u.latestGroup(ctx, 0); err == nil {
+		scope.ShownBy = g.Parties
+	} else { // it may be any group
+		scope.AllGroups = api.HasStoppedGroup()
+	}
+	return api.gate.Enter(ctx, block, scope, patience)
 }
 
 // checkNotLost refuses to call a hash unknown at a private URL whose chain has lost blocks, as it may have been signed for one of them.

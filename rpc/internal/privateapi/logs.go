@@ -111,7 +111,7 @@ func (api *API) privateLogs(
 	scope := ledger.Scope{Addresses: query.Addresses, Earlier: to - from, AllGroups: len(query.Addresses) == 0}
 	if u := urlOf(ctx); u != nil && scope.AllGroups {
 		v, err = u.enterFrom(ctx, from, to, patience)
-	} else if v.View, err = api.gate.Enter(ctx, to, api.atURL(ctx, scope), patience); err == nil {
+	} else if v.View, err = api.enterAtURL(ctx, to, scope, patience); err == nil {
 		v.chain, err = viewedChain(ctx)
 	}
 	if err != nil {

@@ -55,7 +55,7 @@ type Scope struct {
 	ReadsState   bool          // of those addresses, which the node must have had at the block
 	BeforeImport bool          // the past of those addresses, or of all, on a chain whose private history the node lacks
 	Publishes    bool          // data for those addresses, so that any doubt is a reason to refuse
-	ShownBy      []string      // the group at whose URL those addresses are read, which must not be stopped
+	ShownBy      []string      // the group at whose URL those addresses are read
 	Parties      []string      // all results of this group up to the block
 	OnlyNonces   bool          // of that group, which a stopped contract leaves right
 	WholeChain   bool          // also the results of the groups that have had its chain id before

@@ -32,7 +32,7 @@ func (a *Agreement) judgeLedger(block uint64, scope Scope) error {
 		err = a.judgeGroup(scope.Parties, block)
 	}
 	if err == nil && scope.ShownBy != nil {
-		err = a.judgeServed(wire.PartiesHash(scope.ShownBy))
+		err = a.judgeShown(wire.PartiesHash(scope.ShownBy), scope.Addresses, block)
 	}
 	if err == nil && scope.Change != nil {
 		err = a.judgeChanges(block, scope.Change.selects)
@@ -73,7 +73,7 @@ func (a *Agreement) judgeLedger(block uint64, scope Scope) error {
 	return err
 }
 
-// KnowsAllContracts reports whether the node has run all blocks that it has seen, and can lack no payload.
+// KnowsAllContracts reports whether the node has run all blocks that it has seen, can lack no payload, and has stopped no group.
 func (a *Agreement) KnowsAllContracts() bool {
 	a.rLockAll()
 	defer a.rUnlockAll()

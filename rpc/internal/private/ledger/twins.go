@@ -37,6 +37,24 @@ func (r *blockRun) checkTwins(t *wire.Transaction) error {
 	return nil
 }
 
+// judgeShown refuses to show contracts at the URL of a group that is stopped. While the group is held, it refuses those of its twins, as
+// the other parties may have the group's own contract at such an address. The caller holds the locks.
+func (a *Agreement) judgeShown(group common.Hash, addresses []common.Address, block uint64) error {
+	h := a.holds[group]
+	if err := a.judgeServed(group); err != nil || !h.Covers(block) {
+		return err
+	}
+	state := statedb.NewState(a.Store.Db, block)
+	for _, address := range addresses {
+		holder, err := state.Group(wire.PartiesHash(a.Contracts[address]))
+		isTwin, twinErr := a.Registry.MayBeTwin(state, holder, group)
+		if err = cmp.Or(err, twinErr); isTwin || err != nil {
+			return cmp.Or(err, a.ErrHeld(h))
+		}
+	}
+	return nil
+}
+
 // firstNewClash returns the first transaction of a group in a block that has a clash, and whose receipt the node has not served.
 func firstNewClash(found *statedb.StoredBlock, group common.Hash, served statedb.ServedGroup) (marker common.Hash, ok bool) {
 	for _, r := range found.Receipts {
