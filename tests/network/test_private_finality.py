@@ -146,6 +146,10 @@ def test_node_from_before_its_new_tm_key_refuses_what_it_has_lost(tmp_path):
         ):
             with pytest.raises(RpcError, match="has lost the private results of the blocks"):
                 node(*request)
+        waiting = sign(
+            Transaction(chain_id, node.nonce(key.account) + 1, GAS, bytes.fromhex(contract[2:]), 0, b"1"), key
+        )
+        assert node("eth_getTransactionReceipt", node("eth_sendRawTransaction", waiting.raw)) is None
         [past] = insurer.on_node("private list --json").json["nodes"].values()
         [(start, end)] = past["lost_blocks"]
         assert past["earlier_payloads"] == "never"

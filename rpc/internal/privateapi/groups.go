@@ -106,10 +106,16 @@ func (api *API) enterAtURL(ctx context.Context, block uint64, scope ledger.Scope
 
 // checkNotLost refuses to call a hash unknown at a private URL whose chain has lost blocks, as it may have been signed for one of them.
 func (api *API) checkNotLost(ctx context.Context, hash common.Hash) error {
-	u := urlOf(ctx)
-	if u == nil || len(api.LostBlocks()) == 0 {
+	if len(api.LostBlocks()) == 0 {
 		return nil
-	} else if _, isAlias := api.chainHash(hash); isAlias {
+	}
+	u := urlOf(ctx)
+	queued, isQueued := api.queue.Find(hash)
+	if _, hasRun := api.Marker(hash); hasRun || api.marked.Contains(hash) || isQueued && (queued.IsNew || queued.Dropped == "") {
+		return nil
+	} else if isQueued { // it may come from the backup, and look dropped only because it has used its nonce in a lost block
+		u = &privateURL{api: api, groupID: queued.ChainID}
+	} else if u == nil {
 		return nil
 	}
 	var public *struct{}

@@ -42,7 +42,7 @@ func (api *API) enterState(ctx context.Context, block *rpc.BlockNumberOrHash, co
 	if pendingErr != nil {
 		return nil, cmp.Or(err, pendingErr) // public addresses do not depend on the executor
 	}
-	if _, err = api.gate.Enter(ctx, view.Block, scope, api.Patience); err != ledger.ErrPublic {
+	if _, err = api.enterAtURL(ctx, view.Block, scope, api.Patience); err != ledger.ErrPublic {
 		return view, err
 	}
 	for _, contract := range contracts { // a pending transaction may create it
