@@ -70,9 +70,9 @@ def quorumkit(
     return result
 
 
-def as_other_user() -> list[str]:
-    """Lets root run a command as another user, who can still read the interpreter."""
-    readable = "+dac_read_search"
+def as_other_user(*, reads_all: bool = True) -> list[str]:
+    """Lets root run a command as another user. With `reads_all`, that user can still read the interpreter."""
+    readable = "+dac_read_search" if reads_all else "-all"
     who = ["--reuid", str(OTHER_USER), "--regid", str(OTHER_USER), "--clear-groups"]
     return ["setpriv", *who, "--inh-caps", readable, "--ambient-caps", readable]
 
