@@ -63,6 +63,7 @@ AREAS = {
     "src/quorumkit/operations/lifecycle/*": ["network/test_lifecycle.py", "*/test_interrupted.py"],
     "src/quorumkit/operations/membership/*": ["network/test_member*", "*/test_adding_nodes.py", "*/test_life.py"],
     "src/quorumkit/platforms/compose/*": ["compose/*"],
+    "src/quorumkit/platforms/container_engine.py": ["compose/test_rootless.py"],
     "src/quorumkit/platforms/kubernetes/*": ["kubernetes/*"],
     "src/quorumkit/tm/*": ["network/tm/*", "*/test_private_transactions.py"],
     "src/quorumkit/util/*": ["*/test_macos.py"],

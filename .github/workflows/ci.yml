@@ -46,6 +46,15 @@ jobs:
         run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends docker-compose
+      - name: Prepare rootless Docker
+        run: |
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+          if ! command -v dockerd-rootless.sh; then
+            cd "$RUNNER_TEMP"
+            apt-get download docker.io
+            dpkg --extract docker.io_*.deb docker
+            sudo install docker/usr/share/docker.io/contrib/dockerd-rootless.sh /usr/local/bin
+          fi
       - name: Create a cluster
         uses: helm/kind-action@v1
         with:
