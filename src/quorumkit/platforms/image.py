@@ -330,7 +330,8 @@ def needed_requirements(lock: str) -> str:
                 continue
             needed.add(name)
             queue.append((name, requirement.extras))
-    return "".join(entries[name] for name in sorted(needed) if name in entries)
+    # Drop the markers, which pip would evaluate for the Python that runs it, and not for the image's.
+    return "".join(re.sub(r" ; [^\\\n]*", " ", entries[name]) for name in sorted(needed) if name in entries)
 
 
 def _requirements_of(distribution: str) -> list[Requirement]:

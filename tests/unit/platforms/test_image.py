@@ -83,6 +83,10 @@ def test_lock_entries_keep_their_hashes(packages: dict[str, list[str]]) -> None:
     assert "# via" not in text
 
 
+def test_newer_python_fetches_the_backports_that_the_image_needs() -> None:
+    assert re.search(r"^backports-zstd==\S+ \\$", needed_requirements(LOCK.read_text()), re.MULTILINE)
+
+
 def test_real_lock_gives_every_dependency_and_no_tool() -> None:
     taken = set(names(needed_requirements(LOCK.read_text())))
     assert {

@@ -336,8 +336,8 @@ def _kubernetes(context: str | None) -> list[Finding]:
 
 
 MACHINES = ("x86_64",)
-NEWEST_PYTHON = (3, 13)
-"""Newest version with which the unit tests ran; clients, containers and pods ran with 3.11."""
+NEWEST_PYTHON = (3, 14)
+"""Newest version with which the unit tests and a network on processes ran; containers and pods ran with 3.11."""
 
 HELM = (3, 4)
 """Major versions tested with a cluster: 3.19 and 4.3."""
@@ -351,7 +351,7 @@ def untested() -> list[tuple[str, str, str]]:
     found = []
     machine = platform.machine()
     if sys.platform != "linux":
-        found.append(("system", f"{sys.platform}: not tested", "processes and sockets are used as on Linux"))
+        found.append(("system", f"{sys.platform}: not tested", "a Mac is for development only"))
     if machine not in MACHINES:
         built = " and ".join(dict.fromkeys(each.kind for each in all_engine_profiles() if not each.comes_in_image))
         advice = "everything that is downloaded exists for aarch64 too" if machine in ("aarch64", "arm64") else None
