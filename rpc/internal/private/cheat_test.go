@@ -263,7 +263,7 @@ func (c cheat) snapshotMotion(d wire.Decision, parties []string) *wire.Motion {
 			h.Proposal, d.Change, parties = p, p.ID(change.Address), wire.Union(p.After(), (&statedb.Handover{Proposal: p}).Witnesses())
 		}
 	}
-	state, parts := statedb.NewState(nil, 0), []statedb.StatePart{}
+	state, parts := emptyState(), []statedb.StatePart{}
 	for _, contract := range h.Contracts {
 		parts = append(parts, statedb.StatePart{Contract: contract, Nonce: 1, Code: []byte{0}})
 		state.AddPart(&parts[len(parts)-1], wire.PartiesHash(h.After()))

@@ -545,7 +545,7 @@ func (l *life) observeContract(party string, contract common.Address, block *typ
 	defer done()
 	if found, _ := state.Account(contract); found != nil && l.isSameAnswer(x, block.NumberU64(), scope) {
 		parties, _ := state.Parties(found.Parties)
-		digest, _ := state.Read(statedb.Key(statedb.DigestKey, contract[:]))
+		digest := storedDigest(state, contract)
 		if l.record(fmt.Sprintf("%q %x", parties, digest), party, contract, block.Hash()); slices.Contains(parties, party) {
 			l.record(fmt.Sprintf("%x", digest), parties, contract, block.Hash())
 		}

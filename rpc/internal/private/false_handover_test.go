@@ -31,7 +31,7 @@ func (c *consortium) keptByD(proposer *Node, request wire.ChangeRequest, voters 
 
 // handoverByD returns a motion for the state of a contract with only its code. D names its part some times.
 func (c *consortium) handoverByD(x *Node, change common.Address, code []byte, times int) *wire.Motion {
-	h, state := statedb.Handover{Proposal: x.ProposalAt(&change), Address: change}, statedb.NewState(nil, 0)
+	h, state := statedb.Handover{Proposal: x.ProposalAt(&change), Address: change}, emptyState()
 	attach := func(content any) []byte {
 		manager := c.managerOf("D")
 		text, _ := rlp.EncodeToBytes(content)

@@ -119,7 +119,7 @@ func TestApprovedNoticeTakesNoChainIDOfOthers(t *testing.T) {
 	listed, _ := d.PartyChanges()
 	c.contractTakenFromD("B")
 	_, trifle := c.private(d, 0, nil, box, "A")
-	present, _ := statedb.NewState(d.Store.Db, c.commit(c.all()...)).Group(wire.PartiesHash(ad))
+	present, _ := storedState(d.Store, c.commit(c.all()...)).Group(wire.PartiesHash(ad))
 	change := c.claim(&wire.Proposal{Contracts: []common.Address{trifle}, Before: ad, Group: present.Origin}, listed[0].Address)
 	c.commit(c.all()...)
 	c.answer(a, change, true)

@@ -4,29 +4,15 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/ethereum/go-ethereum/crypto"
-	"github.com/ethereum/go-ethereum/rlp"
-
-	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
-// writeFormat1 gives a stopped node the journal that format 1 had for a block with one write to a contract.
 func (c *consortium) writeFormat1(party string, r *wire.Receipt) {
-	x, block, contract := c.node(party, c.stores[party]), r.Block, r.To
+	x := c.node(party, c.stores[party])
 	defer x.Close()
-	key := statedb.Key(statedb.ServedBlockKey, wire.Number(block))
-	var entry statedb.ServedBlock
-	if _, err := x.Journal.Load(key, &entry); err != nil {
+	if err := x.writeFormat1(r, c.nodes[party].Chain.Genesis.Load()); err != nil {
 		c.Fatal(err)
 	}
-	digest, _ := statedb.ReadAt(x.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), block)
-	digests, _ := rlp.EncodeToBytes([][]byte{digest})
-	group := entry.Groups[0]
-	receipt, _ := rlp.EncodeToBytes([]any{r.Transaction, r.From, r.Contract, r.Status, r.GasUsed, r.Logs, r.Revert})
-	old := []any{group.Group, []any{[]any{r.Index, crypto.Keccak256(receipt)[:16]}}, crypto.Keccak256(digests)[:16], false, group.WrittenAt}
-	statedb.Save(x.Journal.Db, key, []any{entry.Hash, []any{old}}, nil)
-	statedb.Save(x.Journal.Db, statedb.Key(statedb.FormatKey), []any{uint64(1), c.nodes[party].Chain.Genesis.Load()}, nil)
 }
 
 func TestJournalOfFormat1StillGuardsItsBlocks(t *testing.T) {

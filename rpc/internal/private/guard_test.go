@@ -92,7 +92,7 @@ func TestRebuiltNodeRefusesUntilItHasTheBlockThatItHadBefore(t *testing.T) {
 	block := c.commit(c.all()...)
 	c.stops["A"]()
 	stopped := c.node("A", c.stores["A"])
-	statedb.Save(stopped.Journal.Db, statedb.Key(statedb.LastServedKey), statedb.Head{Number: block + 2}, nil) // as if geth had lost two blocks
+	stopped.forgeLastServed(block + 2) // as if geth had lost two blocks
 	stopped.Close()
 	a := c.rebuild("A")
 	c.until("the node has run geth's blocks", func() bool { return a.Block() == block })

@@ -103,7 +103,7 @@ func TestStagedSlotsAreHashedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	first, _ := x.NewImport([]common.Address{part.Contract})
-	x.Staged.Db.DeleteRange(statedb.Key(statedb.SlotKey), statedb.UpperBound(statedb.Key(statedb.SlotKey)), nil) // a second pass would notice this
+	x.dropStagedSlots() // a second pass would notice this
 	if second, err := x.NewImport(first.Contracts); err != nil || second.Imports[0] != first.Imports[0] {
 		t.Error("the slots were read again", err)
 	}

@@ -53,7 +53,7 @@ func (c *consortium) approvedOffer(p *wire.Proposal) common.Address {
 func (c *consortium) inventedHandover(change common.Address) (*wire.Motion, error) {
 	c.Helper()
 	d, p := c.nodes["D"], c.nodes["A"].ProposalAt(&change)
-	h, state := &statedb.Handover{Proposal: p, Address: change}, statedb.NewState(d.Store.Db, 0)
+	h, state := &statedb.Handover{Proposal: p, Address: change}, storedState(d.Store, 0)
 	state.AddPart(&statedb.StatePart{Contract: p.Contracts[0], Nonce: 1, Code: []byte{0}}, wire.PartiesHash(p.After()))
 	return c.askToSign(h, state, (&statedb.Takeover{Handover: *h}).DigestOf(state))
 }
@@ -230,13 +230,10 @@ func (c *consortium) handOverFactory(account common.Address, nonce uint64) {
 	a, d := c.nodes["A"], c.nodes["D"]
 	change := c.approvedOffer(&wire.Proposal{Contracts: []common.Address{account}, Add: []string{"A"}, Group: common.Hash{1}})
 	p := a.ProposalAt(&change)
-	h, state := &statedb.Handover{Proposal: p, Address: change}, statedb.NewState(d.Store.Db, 0)
+	h, state := &statedb.Handover{Proposal: p, Address: change}, storedState(d.Store, 0)
 	code := program.New().Push(0).Push(0).Push(0).Op(vm.CREATE).Bytes()
 	state.AddPart(&statedb.StatePart{Contract: account, Nonce: nonce, Code: code}, wire.PartiesHash(ad))
-	sum := new(statedb.Sum)
-	sum.Replace(nil, nil, state.Changes[string(statedb.Key(statedb.AccountKey, account[:]))])
-	state.Changes[string(statedb.Key(statedb.DigestKey, account[:]))] = sum.Digest(account).Bytes()
-	state.Changes[string(statedb.GroupAfter(p).NonceKey(crypto.CreateAddress(account, nonce)))] = wire.Number(1)
+	forgeDigestAndNonce(state, account, statedb.GroupAfter(p), crypto.CreateAddress(account, nonce))
 	digest, _, _ := h.Digest(state)
 	m, err := c.askToSign(h, state, digest)
 	if err != nil {
@@ -363,7 +360,7 @@ func TestFormerPartyCannotEraseAContractByASecondCreation(t *testing.T) {
 		contract, signed := c.leftByD("B", "A")
 		bd := wire.PartiesHash([]string{"B", "D"})
 		// D's own node must not object.
-		d.Store.Db.Set(statedb.Versioned(statedb.Key(statedb.OriginKey, bd[:]), d.Block()), common.Hash{1}.Bytes(), nil)
+		d.forgeOrigin([]string{"B", "D"}, common.Hash{1}, d.Block())
 		change := c.approvedOffer(&wire.Proposal{Contracts: []common.Address{{7}}, Add: []string{"A"}, Group: bd})
 		if err := c.handOverInvented(change); err != nil {
 			t.Fatal(err)

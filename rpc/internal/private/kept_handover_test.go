@@ -33,8 +33,7 @@ func (c *consortium) keepHandover(cheat string, request wire.ChangeRequest) (han
 
 // claimOn makes a cheat's node believe that its own group has an origin.
 func (c *consortium) claimOn(cheat string, origin common.Hash) {
-	at := statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash([]string{cheat}).Bytes()), c.commit(c.all()...))
-	c.nodes[cheat].Store.Db.Set(at, origin.Bytes(), nil)
+	c.nodes[cheat].forgeOrigin([]string{cheat}, origin, c.commit(c.all()...))
 	c.commit(c.all()...)
 }
 

@@ -47,7 +47,7 @@ func (n *network) untagged(sender string, t wire.Transaction) (deliver func()) {
 
 // inventState has a cheat send some parties an invented state for a change without tags.
 func (c *consortium) inventState(cheat string, h statedb.Handover, nonces []statedb.AccountNonce, recipients ...string) {
-	part, invented := statedb.StatePart{Contract: h.Contracts[0], Nonce: 1, Code: inventedCode, Nonces: nonces}, statedb.NewState(nil, 0)
+	part, invented := statedb.StatePart{Contract: h.Contracts[0], Nonce: 1, Code: inventedCode, Nonces: nonces}, emptyState()
 	invented.AddPart(&part, wire.PartiesHash(h.After()))
 	stated := statedb.Statement{Block: h.Block, Digest: (&statedb.Takeover{Handover: h}).DigestOf(invented), Parts: 1}
 	if len(nonces) > 0 { // the digest of an extension is that of its contract alone

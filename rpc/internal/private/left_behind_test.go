@@ -103,7 +103,7 @@ func TestKeptMoveTakesNoURLAfterRestore(t *testing.T) {
 		c.startWith("D", c.stores["D"])
 		d = c.nodes["D"]
 		c.commit(c.all()...)
-		d.Store.Db.Set(statedb.Versioned(statedb.Key(statedb.SlotKey, move[:], statedb.OutcomeSlot[:]), d.Block()), statedb.Declined[:], nil)
+		d.forgeDeclined(move, d.Block())
 	})
 	if a.ProposalAt(&move) != nil {
 		t.Fatal("setup: A has the proposal")

@@ -1,17 +1,14 @@
 package private
 
 import (
-	"errors"
 	"slices"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
-	"quorumkit.invalid/rpc/internal/private/statedb"
 )
 
 // emitter emits an event whose topic is its input.
@@ -51,7 +48,7 @@ func TestLogsAreFoundByTheIndexAlsoInAnEarlierStore(t *testing.T) {
 				t.Errorf("%+v: %v, %v", tc.query, got, err)
 			}
 			// Only the blocks with matches are read.
-			read, _ := ledger.BlocksWithLogs(a.Store.Db, tc.query.From, tc.query.To, tc.query.Addresses, tc.query.Topics)
+			read := a.indexedBlocks(tc.query.From, tc.query.To, tc.query.Addresses, tc.query.Topics)
 			if len(tc.query.Addresses)+len(tc.query.Topics) > 0 && !slices.Equal(read, tc.blocks) {
 				t.Errorf("%+v reads %v", tc.query, read)
 			}
@@ -61,7 +58,7 @@ func TestLogsAreFoundByTheIndexAlsoInAnEarlierStore(t *testing.T) {
 	stop()
 
 	a = n.node("A", path)
-	err := errors.Join(a.Store.Db.DeleteRange(statedb.Key(statedb.LogKey), statedb.UpperBound(statedb.Key(statedb.LogKey)), pebble.Sync), a.Store.Db.Delete(statedb.Key(statedb.IndexedKey), pebble.Sync))
+	err := a.dropLogIndex()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -175,10 +175,10 @@ func (n *network) digests(x *Node) map[common.Address]common.Hash {
 	defer done()
 	block := now.State.Block
 	for contract := range now.Contracts {
-		value, err := statedb.ReadAt(x.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), block)
-		total, failure := statedb.SumAt(x.Store.Db, contract, block)
-		if err != nil || failure != nil {
-			n.Fatal(err, failure)
+		value := storedDigest(storedState(x.Store, block), contract)
+		total, err := x.sumOfStoredValues(contract, block)
+		if err != nil {
+			n.Fatal(err)
 		}
 		if found[contract] = common.BytesToHash(value); total.Digest(contract) != found[contract] {
 			n.Errorf("the digest of %v is not that of its state", contract)

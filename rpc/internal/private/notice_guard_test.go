@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"testing"
 
-	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -60,7 +59,7 @@ func TestTrueNoticeInTheBlockOfAWriteStopsNoGroup(t *testing.T) {
 			}
 			block := c.commit(c.all()...)
 			now, _ := d.Receipt(tx, served.Block)
-			isLeft, _ := statedb.NewState(d.Store.Db, block).Has(statedb.Key(statedb.LeftKey, contract[:]))
+			isLeft := d.hasLeft(contract, block)
 			if !isLeft || now.Status != served.Status || now.GasUsed != served.GasUsed {
 				t.Fatal("the scene is wrong:", isLeft, now, served)
 			}

@@ -135,8 +135,7 @@ func TestNodeKeepsNoRecordOfAStrangerAndFewOfAParty(t *testing.T) {
 	c, a, _, d := finalBoxes(t)
 	stored := func() (count int) {
 		c.commit(a)
-		statedb.Each(a.Store.Db, statedb.Key(statedb.DecisionKey), nil, func(_, _ []byte) (bool, error) { count++; return true, nil })
-		return count
+		return a.storedDecisions()
 	}
 	before := stored()
 	for i := range statedb.MaxNotices + 5 {
@@ -272,8 +271,7 @@ func TestRemovalThatVersion4HasAppliedLastsThroughARebuild(t *testing.T) {
 	c, _, _, d := finalBoxes(t)
 	c.removedWhileDenied()
 	notice := d.Ledger.Registry.Unanswered()[0]
-	effect := statedb.Versioned(statedb.Key(statedb.EffectKey, notice.Content().Change[:]), notice.At.Block())
-	d.Store.Db.Set(effect, statedb.Applied[:], nil)
+	d.forgeApplied(notice.Content().Change, notice.At.Block())
 	c.until("the node has accepted it", func() bool { return len(d.Ledger.Registry.Unanswered()) == 0 })
 	d = c.rebuild("D")
 	c.untilFree(d)

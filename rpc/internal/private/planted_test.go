@@ -47,7 +47,7 @@ func plantedChild(t *testing.T) (c *consortium, factory common.Address, deliver 
 	planted := c.commit(c.all()...)
 	return c, factory, func() {
 		h := statedb.Handover{Proposal: wire.DecodeProposal(request, ad), Address: extension}
-		part, invented := statedb.StatePart{Contract: child, Nonce: 1, Code: []byte{0}}, statedb.NewState(nil, 0)
+		part, invented := statedb.StatePart{Contract: child, Nonce: 1, Code: []byte{0}}, emptyState()
 		invented.AddPart(&part, wire.PartiesHash(ad))
 		stated := statedb.Statement{Block: planted, Digest: (&statedb.Takeover{Handover: h}).DigestOf(invented), Parts: 1}
 		for number, content := range []any{stated, &part} {

@@ -219,7 +219,7 @@ func TestNodeThatHasPassedTheOpeningGetsNoSecondSecret(t *testing.T) {
 	block := c.commit(a)
 	b := c.node("B", c.backups["B"].store)
 	header, _ := evm.HeaderAt(t.Context(), a.Chain.Geth, block)
-	statedb.Save(b.Store.Db, statedb.Key(statedb.HeadKey), statedb.Head{Number: block, Hash: header.Hash(), Scanned: block}, nil)
+	b.forgeHead(block, header.Hash())
 	b.Close()
 	c.startWith("B", c.backups["B"].store)
 	c.commit(c.all()...)
@@ -341,7 +341,7 @@ func TestSignedHashKeepsItsFirstMarkerIfAnotherGroupGetsItsChainID(t *testing.T)
 	first := c.sendUnchecked(d, wire.Transaction{Signed: raw, Parties: abd})
 	c.private(d, 0, nil, box, "A")
 	block := c.commit(c.all()...)
-	a.Store.Db.Set(statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash(ad).Bytes()), block), wire.PartiesHash(abd).Bytes(), nil)
+	a.forgeOrigin(ad, wire.PartiesHash(abd), block)
 	c.sendUnchecked(d, wire.Transaction{Signed: raw, Parties: ad})
 	c.commit(a)
 	if marker, _ := a.Marker(hash); marker != first {
@@ -437,7 +437,7 @@ func TestWideVoteReplacesAnEarlierOneThatTheGroupHasNotReached(t *testing.T) {
 	next := c.commit(c.all()...) + 1
 	for _, x := range []*Node{a, b} { // as after a vote on a chain that was lost
 		lost := statedb.Promise{Number: 1, Span: wire.Span{First: wire.PositionOf(next, 0), Last: wire.PositionOf(next, wire.LastStep)}}
-		statedb.Save(x.Journal.Db, statedb.Key(statedb.PromiseKey, wire.PartiesHash(abd).Bytes()), lost, nil)
+		x.forgePromise(abd, lost)
 	}
 	delivered := c.sendUnchecked(d, wire.Transaction{To: &c.contracts[1], Data: write(0, 7), Parties: abd})
 	c.commit(c.all()...)

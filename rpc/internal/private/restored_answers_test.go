@@ -9,11 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/vm"
 
-	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -106,7 +104,7 @@ func differingLatePayload(t *testing.T) (c *consortium, port Port, tx common.Has
 	time.Sleep(100 * time.Millisecond)
 	c.edit("A", func(m *fakeManager) { m.take([]byte(name), &damaged) })
 	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); {
-		if at, _ := statedb.Read(a.Store.Db, statedb.Key(statedb.MarkerKey, tx[:])); slices.Equal(at, wire.Number(block)) {
+		if a.hasStoredMarker(tx, block) {
 			return c, port, tx, served
 		}
 	}
@@ -138,11 +136,10 @@ func TestGuardComesBeforeALateResult(t *testing.T) {
 		c, _, tx, served := differingLatePayload(t)
 		a, image := c.nodes["A"], filepath.Join(t.TempDir(), "private")
 		_, release := a.Inspect() // keeps the executor from going on, while the files are copied as a kill would leave them
-		stateErr := a.Store.Db.Checkpoint(image, pebble.WithFlushedWAL())
-		journalErr := a.Journal.Db.Checkpoint(image+statedb.JournalSuffix, pebble.WithFlushedWAL())
+		copyErr := a.copyOpenStores(image)
 		release()
-		if _, err := os.Stat(image); err != nil || stateErr != nil || journalErr != nil {
-			t.Fatal(err, stateErr, journalErr)
+		if _, err := os.Stat(image); err != nil || copyErr != nil {
+			t.Fatal(err, copyErr)
 		}
 		c.stops["A"]()
 		c.startWith("A", image)

@@ -49,7 +49,7 @@ func returnedChainID(t *testing.T, heirs []string, isLeftBehind bool) (c *consor
 	c.commit(c.all()...)
 
 	atD := statedb.Lineage{Parties: wire.PartiesHash([]string{"D"}), Origin: lineage.Origin} // changed software
-	d.Store.Db.Set(statedb.Versioned(atD.NonceKey(c.account(3)), d.Block()), wire.Number(group.FirstNonce), nil)
+	d.forgeNonce(atD, c.account(3), group.FirstNonce, d.Block())
 	back := withChainID(wire.ChangeRequest{Contracts: []common.Address{second}, Add: ab, Remove: wire.Without([]string{"D"}, heirs...)})
 	c.change(c.nodes, "D", back)
 	c.untilFree(c.all()...)

@@ -242,7 +242,7 @@ func TestNewPartyNamesNoBlockBeforeTheEndOfAClaim(t *testing.T) {
 		}
 		return m
 	}
-	h, state, expected := &statedb.Handover{Proposal: p, Address: claim}, statedb.NewState(ofD.Store.Db, saved), statedb.NewState(nil, 0)
+	h, state, expected := &statedb.Handover{Proposal: p, Address: claim}, storedState(ofD.Store, saved), emptyState()
 	account, code, _ := state.ContractWithCode(offered)
 	h.EachPayload(state, func(parts any) error {
 		for _, part := range parts.([]*statedb.StatePart) {

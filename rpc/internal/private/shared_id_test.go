@@ -12,7 +12,6 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
-	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -190,7 +189,7 @@ func TestKeptOpeningTakesNoURLOfAFinalGroup(t *testing.T) {
 	a, b, d := c.nodes["A"], c.nodes["B"], c.nodes["D"]
 	_, contract := c.private(d, 0, nil, creationOf(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0))
 	block := c.commit(c.all()...)
-	d.Store.Db.Set(statedb.Versioned(statedb.Key(statedb.OriginKey, wire.PartiesHash([]string{"D"}).Bytes()), block), wire.PartiesHash(ad).Bytes(), nil)
+	d.forgeOrigin([]string{"D"}, wire.PartiesHash(ad), block)
 	kept := d.NewMotion(wire.Decision{Kind: wire.OpenNew, Block: block}, ad, nil)
 	d.NameBlock(t.Context(), kept)
 	c.commit(c.all()...)
