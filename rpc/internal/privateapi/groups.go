@@ -104,7 +104,7 @@ func (api *API) enterAtURL(ctx context.Context, block uint64, scope ledger.Scope
 	return api.gate.Enter(ctx, block, scope, patience)
 }
 
-// checkNotLost refuses to call a hash unknown at a private URL whose chain has lost blocks, as it may have been signed for one of them.
+// checkNotLost refuses to call a hash unknown if the URL's chain has lost blocks, as it may have been signed for one of them.
 func (api *API) checkNotLost(ctx context.Context, hash common.Hash) error {
 	if len(api.LostBlocks()) == 0 {
 		return nil
@@ -115,20 +115,22 @@ func (api *API) checkNotLost(ctx context.Context, hash common.Hash) error {
 		return nil
 	} else if isQueued { // it may come from the backup, and look dropped only because it has used its nonce in a lost block
 		u = &privateURL{api: api, groupID: queued.ChainID}
-	} else if u == nil {
-		return nil
 	}
-	var public *struct{}
-	if err := api.geth.Call(ctx, &public, "eth_getTransactionByHash", hash); err != nil || public != nil {
+	if public, err := api.outbox.Status(ctx, hash); err != nil || public.State != "unknown" { // it asks geth too
 		return err
 	}
 	head := api.Block()
-	_, err := u.enterFrom(ctx, 0, head, api.Patience)
-	if err != nil && ledger.ReasonOf(err) == "" { // the chain id has not come back yet
-		err = unlessPublic(api.gate.Enter(ctx, head, ledger.Scope{AllGroups: true, Earlier: head}, 0))
+	if u != nil {
+		// Any error but a refusal means that the chain id has not come back yet.
+		if _, err := u.enterFrom(ctx, 0, head, api.Patience); err == nil || ledger.ReasonOf(err) != "" {
+			return err
+		}
 	}
-	return err
+	return advisePublic(ctx, unlessPublic(api.gate.Enter(ctx, head, wholePast(head), 0)))
 }
+
+// wholePast returns the scope of all results in all blocks up to one.
+func wholePast(block uint64) ledger.Scope { return ledger.Scope{AllGroups: true, Earlier: block} }
 
 // recipients returns the parties that a transaction for the URL names.
 func (u *privateURL) recipients(ctx context.Context) ([]string, error) {

@@ -255,7 +255,13 @@ func (api *API) quorumPayload(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the hash of a payload has 64 bytes: it is the input of the transaction")
 	}
 	return func(ctx context.Context) (any, error) {
-		payload, err := api.payloadWith(ctx, hash, func() error { return unlessPublic(api.enter(ctx, nil, ledger.Scope{AllGroups: true})) })
+		payload, err := api.payloadWith(ctx, hash, func() error {
+			head, err := api.number(ctx, nil)
+			if err != nil {
+				return err
+			}
+			return unlessPublic(api.gate.Enter(ctx, head, wholePast(head), api.Patience))
+		})
 		if payload == nil {
 			return hexutil.Bytes{}, err
 		}

@@ -91,9 +91,9 @@ func publicTable(root *methods.Table) *methods.Table {
 	return table
 }
 
-// advisePublic tells a reader of whole blocks at the plain URL how it can go on while a group is held.
+// advisePublic tells a reader at the plain URL how it can go on while a group is paused, or if blocks are lost.
 func advisePublic(ctx context.Context, err error) error {
-	if urlOf(ctx) != nil || ledger.ReasonOf(err) != ledger.ReasonHeld {
+	if reason := ledger.ReasonOf(err); urlOf(ctx) != nil || reason != ledger.ReasonHeld && reason != ledger.ReasonNoHistory {
 		return err
 	}
 	return fmt.Errorf("%w. The URL %s has the public chain alone, and waits for no group", err, publicPath)

@@ -106,15 +106,31 @@ func (a *Agreement) CheckUnused(ctx context.Context, addresses []common.Address)
 	a.Await(ctx, func() bool {
 		err = a.Judge(a.Block(), Scope{})
 		unknown := slices.IndexFunc(addresses, func(address common.Address) bool { return !a.IsPrivate(address) })
-		for _, h := range a.CurrentHolds() {
-			if err == nil && unknown >= 0 && h.Cause == statedb.CausePayload {
-				err = refusal(ReasonHeld, "this node cannot tell whether it has another contract at %v, as %s; approve the offer when that "+
-					"group goes on", addresses[unknown], a.Describe(h))
-			}
+		if err == nil && unknown >= 0 {
+			err = a.checkLacksNoPayload(addresses[unknown])
 		}
 		return a.isLasting(err)
 	})
 	return err
+}
+
+// checkLacksNoPayload looks at all steps that wait, as the first one of a group may have another cause.
+func (a *Agreement) checkLacksNoPayload(offered common.Address) error {
+	for group, h := range a.CurrentHolds() {
+		err := a.Store.EachWaiting(group, func(step statedb.Waiting) bool {
+			if h.Cause != statedb.CausePayload {
+				h.Waiting = step
+			}
+			return h.Cause != statedb.CausePayload
+		})
+		if err != nil {
+			return err
+		} else if h.Cause == statedb.CausePayload {
+			return refusal(ReasonHeld, "this node cannot tell whether it has another contract at %v, as %s; approve the offer when that "+
+				"group goes on", offered, a.Describe(h))
+		}
+	}
+	return nil
 }
 
 // isLasting reports whether an answer of the gate is not worth waiting out.

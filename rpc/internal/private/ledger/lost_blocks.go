@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -14,8 +15,9 @@ import (
 // key's groups, so their blocks would look as if they had no private results, although the node has served some.
 //
 // Say that the rotation was in block 100. After the restore the node gets a third key in block 200, and the other parties give it a
-// contract back in block 210. It then refuses all questions about that contract and its chain id that touch the blocks 100 to 210. It
-// also refuses to say that an address or a marker of those blocks is not private. What it has created with the third key has no gap.
+// contract back in block 210. It then refuses all questions about that contract and its chain id that touch the blocks 100 to 210. For
+// the blocks 100 to 199 it also refuses questions about all groups, and does not say that an address or a marker is not private. That span
+// never grows, so a filter goes on when another contract comes back later. What the node has created with the third key has no gap.
 
 // LostBlocks is a span of blocks in which the node may have had private results that it cannot get back.
 type LostBlocks struct {
@@ -23,15 +25,29 @@ type LostBlocks struct {
 	Last  *uint64 `json:"last"` // nil until the node has a new key
 }
 
+// mayHaveSigned reports whether a retirement may be one that this node has signed, and has forgotten in a restore.
+//
+// Say that the node replaces the key C by N, is restored to C, replaces C by O, and is then restored to N. The retirement for O has only
+// the signature of C, which is retired and may be stolen. The restored list of members has never had O. So the record counts only if an
+// account of this node has sent it, which neither a thief of C nor a member that repeats an old record can arrange.
+func (x *Executor) mayHaveSigned(d *wire.Decided) bool {
+	signers := wire.Shared(d.Own, d.Signers)
+	return !x.Registry.AreRetired(signers) || len(signers) > 0 && slices.Contains(x.identity().Keys, x.Agreement.OwnerOf(d.Account))
+}
+
 // noteKeyLoss stores the loss that a retirement shows, and reports it unless the node is only running its blocks again.
 func (x *Executor) noteKeyLoss(ctx context.Context, d *wire.Decided) error {
+	if wire.IsSubset(d.Motion.Voters(), d.Own) { // the node lacks only keys that it had replaced
+		return nil
+	}
 	// After a restore of the whole network, any account can publish a retirement of the lost chain again.
 	if d.Content().Block >= d.At.Block() {
 		return nil
 	} else if isOfThisChain, err := x.Chain.IsOfThisChain(ctx, d.Content()); !isOfThisChain || err != nil {
 		return err
 	}
-	loss := statedb.KeyLoss{First: d.Content().Block + 1, Kept: wire.Shared(d.Own, d.Signers), Lost: wire.Without(d.Motion.Parties, d.Own...)}
+	kept := wire.Union(wire.Shared(d.Own, d.Signers), x.Registry.RenewedKeys())
+	loss := statedb.KeyLoss{First: d.Content().Block + 1, Kept: kept, Lost: wire.Without(d.Motion.Parties, d.Own...)}
 	if err := cmp.Or(x.Store.SaveKeyLoss(d.At, loss), x.loadKeyLosses()); err != nil || d.At.Block() <= x.lastServed.Number {
 		return err
 	}
@@ -94,13 +110,13 @@ func (l *Ledger) lastLost(loss statedb.KeyLoss, block uint64, scope Scope) (last
 	}
 	lostUntil := func(returned uint64) { last = max(last, renewed, min(returned, allReturned)) }
 	if scope.AllGroups || scope.WholeBlock {
-		lostUntil(allReturned)
+		lostUntil(renewed)
 	}
 	if scope.Transaction != nil {
 		if found, err := l.resultsOf(block); err != nil {
 			return 0, err
 		} else if found.receipts[*scope.Transaction] == nil {
-			lostUntil(allReturned)
+			lostUntil(renewed)
 		}
 	}
 	if scope.WholeChain {
@@ -118,7 +134,7 @@ func (l *Ledger) lastLost(loss statedb.KeyLoss, block uint64, scope Scope) (last
 		case l.Left[address] && wire.Overlaps(parties, loss.Lost):
 			return noEnd, nil
 		case !isKnown:
-			lostUntil(allReturned)
+			lostUntil(renewed)
 		case returned != 0 || l.Left[address] || wire.Overlaps(parties, loss.Kept): // a replaced key gets no notice of its removal
 			lostUntil(returned)
 		}

@@ -77,7 +77,7 @@ func (x *Executor) leaveChainAfter(ctx context.Context, last common.Hash) error 
 // noteOutdatedKeys stores this node's keys if a record shows that one which it lacks has replaced them. It was then restored from before
 // a rotation, and cannot read the records for that key. The thief of a key can write such records too, so any further key counts.
 func (x *Executor) noteOutdatedKeys(ctx context.Context, d *wire.Decided) error {
-	if d.Content().Kind != wire.Retirement || wire.IsSubset(d.Motion.Parties, d.Own) || x.Registry.AreRetired(wire.Shared(d.Own, d.Signers)) {
+	if d.Content().Kind != wire.Retirement || wire.IsSubset(d.Motion.Parties, d.Own) || !x.mayHaveSigned(d) {
 		return nil
 	} else if verified, err := x.Manager.OpenRecord(ctx, d.Record); verified == nil {
 		return err

@@ -10,7 +10,7 @@ import (
 // A KeyLoss is a rotation of this node's TM key that a restore has undone; see ledger/lost_blocks.go.
 type KeyLoss struct {
 	First uint64   // the first block that the node had not run when it signed the retirement
-	Kept  []string // the keys that the rotation has replaced, and that the backup has
+	Kept  []string // the keys that the backup has
 	Lost  []string // the keys that have replaced them
 }
 
@@ -37,6 +37,13 @@ func (s *Store) KeyLosses() (all []KeyLoss, err error) {
 		return true, err
 	})
 	return all, err
+}
+
+// RenewedKeys returns the keys with which this node has gone on after its latest retirement, if any.
+func (r *Registry) RenewedKeys() []string {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.renewed
 }
 
 // EndOf returns the last block before the node has retired the kept keys of a loss again, and the last block in which a lost key may have

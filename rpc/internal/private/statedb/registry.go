@@ -26,6 +26,7 @@ type Registry struct {
 	changes map[common.Hash]*DecidedChange // by Proposal.ID
 	steps   map[uint64][]*wire.Decided     // by the block at whose end they take effect
 	retired map[string]uint64              // the block in which this node has retired each of its former keys
+	renewed []string                       // see RenewedKeys
 	notices []*wire.Decided                // see notice.go
 	answers map[common.Hash]*wire.Decided  // this node's latest answer to a notice, by Proposal.ID
 
@@ -55,7 +56,7 @@ type DecidedChange struct {
 func (r *Registry) Load(db pebble.Reader) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last, r.keys, r.notices, r.retired, r.answers = 0, nil, nil, map[string]uint64{}, map[common.Hash]*wire.Decided{}
+	r.last, r.keys, r.notices, r.renewed, r.retired, r.answers = 0, nil, nil, nil, map[string]uint64{}, map[common.Hash]*wire.Decided{}
 	r.groups, r.changes, r.steps = map[common.Hash]*openedGroup{}, map[common.Hash]*DecidedChange{}, map[uint64][]*wire.Decided{}
 	return Each(db, Key(DecisionKey), nil, func(_, value []byte) (bool, error) {
 		d := new(wire.Decided)
@@ -99,6 +100,7 @@ func (r *Registry) count(d *wire.Decided) {
 	case wire.VoidVote:
 		g.countVote(d)
 	case wire.Retirement:
+		r.renewed = d.Motion.Voters()
 		for _, key := range r.notRetired(d.Motion.Flagged(wire.FlagAbsent)) {
 			r.retired[key] = block
 		}
