@@ -89,6 +89,9 @@ def check_lock(seller: Trader, buyer: Trader, trade: Trade) -> None:
     groups = buyer.private.manager.request_blocking("quorumkit_privateGroups", [])
     if not any(each.get("final") and each["chainId"] == hex(buyer.private.eth.chain_id) for each in groups):
         raise SystemExit("the group's results are not final: see `quorumkit private list`")
+    status = buyer.private.manager.request_blocking("quorumkit_privateStatus", [])
+    if not status.get("tagsOnly") or status.get("hadUntagged", True):
+        raise SystemExit("the node takes payloads of earlier releases, or has done so: see `quorumkit private list`")
     payment = buyer.cash.functions.idOf(trade.id, buyer.address, seller.address, trade.price, trade.deadline).call()
     if buyer.bond.functions.locks(payment).call() != [seller.address, buyer.address, trade.amount, trade.deadline]:
         raise SystemExit("the seller has not locked the bonds on the agreed terms")

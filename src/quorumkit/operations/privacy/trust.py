@@ -9,7 +9,13 @@ from quorumkit.operations.privacy.private_contracts import Party, Proposal, list
 
 def approval_warnings(proposal: Proposal, own: Collection[str]) -> tuple[str, ...]:
     """Returns the warnings for the operator with the TM public keys `own`, unless its nodes have approved already."""
-    if proposal.notice or proposal.state != "open" or not any(party.key in own for party in proposal.missing):
+    if proposal.notice and proposal.state == "open":  # only the removed node lists it, perhaps under a former key
+        others = listed([party for party in proposal.before if party not in proposal.missing])
+        return (
+            "your node cannot check that it was denied, and approving a false notice gives up the contracts; "
+            f"confirm the removal with {others}",
+        )
+    if proposal.state != "open" or not any(party.key in own for party in proposal.missing):
         return ()
     return (*_offer_warnings(proposal, own), *new_key_warnings(proposal.before, proposal.after, own))
 

@@ -30,3 +30,9 @@ def test_warnings_name_the_witnesses_and_the_new_keys(before, after, starts):
     warnings = approval_warnings(Proposal("0x1", ("0x2",), before, after, (OWN,), "open"), [OWN.key])
     assert [text[: len(start)] for text, start in zip(warnings, starts, strict=True)] == starts
     assert approval_warnings(Proposal("0x1", ("0x2",), before, after, (PORT,), "open"), [OWN.key]) == ()
+
+
+def test_open_notice_is_to_be_confirmed_with_all_other_parties():
+    notice = Proposal("0x1", ("0x2",), (BANK, OWN, PORT), (BANK,), (OWN,), "open", notice=True)
+    [warning] = approval_warnings(notice, [OWN.key])
+    assert warning.endswith("confirm the removal with bank, port")
