@@ -38,7 +38,6 @@ QUICK_SCENARIOS = (
     "TestPartyWithANewKeyVotesFirst",
     "TestReturnedPartyIsFreedDespiteACheatsVote",
     # Stored formats.
-    "TestDigestIsStable",
     "TestGroupChainIDAndFirstNonceAreStable",
     "TestJournalOfFormat1StillGuardsItsBlocks",
     "TestLogsAreFoundByTheIndexAlsoInAnEarlierStore",

@@ -431,7 +431,7 @@ func (s *Sender) announce(ctx context.Context, d *draft, tx *types.Transaction) 
 	}
 	state, done := s.LatestState()
 	defer done()
-	first, err := state.Read(statedb.Key(statedb.AnnouncedKey, name))
+	first, err := state.Announcement(name)
 	if err == nil && (len(first) == 0 || !bytes.Equal(first, d.key.Tagged(first, wire.AnnouncementInput(first)))) {
 		err = errors.New("another marker on the chain has claimed this transaction: store its data and sign it again")
 	}

@@ -81,7 +81,7 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	state, done := k.LatestState()
 	defer done()
 	// The decision must end with a chain that loses the approval, and the node that asks has chosen its block.
-	if outcome, err := statedb.NewState(state.From, m.Decision.Block).Slot(address, statedb.OutcomeSlot); outcome != statedb.Approved || err != nil {
+	if outcome, err := state.At(m.Decision.Block).Slot(address, statedb.OutcomeSlot); outcome != statedb.Approved || err != nil {
 		return cmp.Or(err, errNotApproved)
 	}
 	if wire.Overlaps(identity.Keys, p.After()) && !k.Registry.Standing(wire.PartiesHash(p.After())).IsFinalAfter(m.Decision.Block) {
@@ -193,8 +193,7 @@ func (k *Keeper) ownSnapshot(h *statedb.Handover, state *statedb.State) (*stated
 
 // checkHasRun fails while a change waits for anything but its handover. The state is that of its block.
 func checkHasRun(change statedb.DecidedChange, state *statedb.State) error {
-	var ran statedb.StoredBlock
-	_, err := statedb.Load(state.From, statedb.Key(statedb.BlockKey, wire.Number(state.Block)), &ran)
+	ran, err := state.ResultsOf(state.Block)
 	if slices.ContainsFunc(ran.Waiting, func(w statedb.Waiting) bool { return w.At == change.Step() && w.Cause != statedb.CauseState }) {
 		return statedb.ErrBehind
 	}

@@ -2,11 +2,9 @@ package changes
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -19,24 +17,20 @@ import (
 // state arrives by a handover, which the transaction managers keep like any other payload.
 
 // ImportPart is a part of the state of a contract that is to be imported.
-type ImportPart struct {
-	Contract common.Address              `json:"contract"`
-	Account  *statedb.ImportAccount      `json:"account"` // in the first part; discards what was staged for the contract
-	Storage  map[common.Hash]common.Hash `json:"storage"`
-}
+type ImportPart = statedb.ImportPart
 
-// staging returns the store with the staged contracts. It has the layout of the private state, with everything at block 0.
-func (c *Changes) staging() (*statedb.State, *pebble.DB, error) {
+// staging opens the store with the staged contracts, and returns their state.
+func (c *Changes) staging() (*statedb.State, error) {
 	c.stagingLock.Lock()
 	defer c.stagingLock.Unlock()
 	if c.Staged == nil {
 		opened, err := statedb.OpenStore(c.stagingPath, c.stagingSecret, statedb.SmallCache)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		c.Staged, c.stagedDigests = opened, map[common.Address]common.Hash{}
 	}
-	return statedb.NewState(c.Staged.Db, 0), c.Staged.Db, nil
+	return c.Staged.StateAt(0), nil
 }
 
 func (c *Changes) CloseStaging() error {
@@ -48,53 +42,26 @@ func (c *Changes) CloseStaging() error {
 
 // StageImport stores parts of contracts for an import. Nothing leaves the node.
 func (c *Changes) StageImport(parts []ImportPart) error {
-	state, db, err := c.staging()
-	if err != nil {
+	if _, err := c.staging(); err != nil {
 		return err
 	}
 	c.stagingLock.Lock()
 	defer c.stagingLock.Unlock()
 	clear(c.stagedDigests)
-	batch := db.NewBatch()
-	defer batch.Close()
-	for _, part := range parts {
-		if part.Account != nil {
-			if err := state.StageAccount(part.Contract, part.Account); err != nil {
-				return err
-			}
-			discard(batch, part.Contract)
-		} else if has, err := state.Has(statedb.Key(statedb.AccountKey, part.Contract[:])); err != nil || !has {
-			return errors.Join(err, fmt.Errorf("the first part of %v needs its account", part.Contract))
-		}
-		account, _ := state.Read(statedb.Key(statedb.AccountKey, part.Contract[:]))
-		batch.Set(statedb.Versioned(statedb.Key(statedb.AccountKey, part.Contract[:]), 0), account, nil)
-		for slot, value := range part.Storage {
-			batch.Set(statedb.Versioned(statedb.Key(statedb.SlotKey, part.Contract[:], slot[:]), 0), common.TrimLeftZeroes(value[:]), nil)
-		}
-	}
-	state.SaveCodesAndGroups(batch)
-	return batch.Commit(pebble.Sync)
-}
-
-func discard(batch *pebble.Batch, contract common.Address) {
-	for _, kind := range statedb.ContractKinds {
-		prefix := statedb.Key(kind, contract[:])
-		batch.DeleteRange(prefix, statedb.UpperBound(prefix), nil)
-	}
+	return c.Staged.Stage(parts)
 }
 
 // DiscardImport deletes everything that was staged.
 func (c *Changes) DiscardImport() error {
-	_, db, err := c.staging()
-	if err != nil {
+	if _, err := c.staging(); err != nil {
 		return err
 	}
-	return db.DeleteRange([]byte{0}, []byte{0xff}, pebble.Sync)
+	return c.Staged.DiscardStaged()
 }
 
 // StagedStorageRoot returns the storage root of a staged contract, for comparison with the old network's.
 func (c *Changes) StagedStorageRoot(contract common.Address) (common.Hash, error) {
-	state, _, err := c.staging()
+	state, err := c.staging()
 	if err != nil {
 		return common.Hash{}, err
 	}
@@ -110,7 +77,7 @@ func (c *Changes) stagedDigest(contract common.Address) (common.Hash, error) {
 	c.stagingLock.Lock()
 	defer c.stagingLock.Unlock()
 	if _, isKnown := c.stagedDigests[contract]; !isKnown {
-		total, err := statedb.SumAt(c.Staged.Db, contract, 0)
+		total, err := c.Staged.SumAt(contract, 0)
 		if err != nil {
 			return common.Hash{}, err
 		}
@@ -121,7 +88,7 @@ func (c *Changes) stagedDigest(contract common.Address) (common.Hash, error) {
 
 // NewImport returns the proposal to import staged contracts, which must have the same parties.
 func (c *Changes) NewImport(contracts []common.Address) (*wire.Proposal, error) {
-	state, _, err := c.staging()
+	state, err := c.staging()
 	if err != nil {
 		return nil, err
 	}
@@ -177,6 +144,5 @@ func (c *Changes) sourceOf(h *statedb.Handover, state *statedb.State) (*statedb.
 	if effect, err := state.Effect(h.Proposal, h.Address); err != nil || !h.IsImport() || effect == statedb.Applied {
 		return state, err
 	}
-	staged, _, err := c.staging()
-	return staged, err
+	return c.staging()
 }

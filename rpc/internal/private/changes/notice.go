@@ -51,8 +51,8 @@ func (c *Changes) hasAccount(n statedb.Notice) bool {
 }
 
 func (c *Changes) hasEffect(n statedb.Notice) bool {
-	effect, block, _ := statedb.VersionAt(c.Store.Db, statedb.Key(statedb.EffectKey, n.Content().Change[:]), math.MaxUint64)
-	return len(effect) > 0 && (n.Answer != 0 || block == n.At.Block())
+	effect, block, _ := c.Store.EffectAt(n.Content().Change, math.MaxUint64)
+	return effect != (common.Hash{}) && (n.Answer != 0 || block == n.At.Block())
 }
 
 // noticeTasks accepts the removals that version 4 has applied without asking. The node has served their results, and would not get
@@ -132,7 +132,7 @@ func (k *Keeper) checkUnusedSince(ctx context.Context, n statedb.Notice) error {
 		return cmp.Or(err, errors.New("the change's proposal has not arrived"))
 	}
 	for _, contract := range p.Contracts {
-		if _, changed, err := statedb.VersionAt(k.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), math.MaxUint64); err != nil {
+		if _, changed, err := k.Store.DigestAt(contract, math.MaxUint64); err != nil {
 			return err
 		} else if n.Answer == 0 && changed > n.At.Block() {
 			return fmt.Errorf("this node has run transactions of %v since the change, and an approval would undo them: decline the change; if "+

@@ -242,12 +242,8 @@ func (c *Changes) UpgradeExtension(ctx context.Context, identity *tm.Identity, e
 	}
 	state, done := c.LatestState()
 	defer done()
-	needsVersion2 := len(c.Mandatory(contract)) > 0
-	err = statedb.EachAt(state.From, statedb.Key(statedb.ChildKey, contract[:]), state.Block, func(_, _ []byte) error {
-		needsVersion2 = true
-		return nil
-	})
-	if err == nil && needsVersion2 {
+	hasChildren, err := state.HasChildren(contract)
+	if err == nil && (hasChildren || len(c.Mandatory(contract)) > 0) {
 		err = wire.ErrOutdated(c.manager, fmt.Sprintf("the state of %v", contract), p.Voters(), wire.Version2)
 	}
 	p.IsExtension = true

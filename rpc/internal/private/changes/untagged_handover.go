@@ -78,8 +78,8 @@ func (c *Changes) handOverOne(ctx context.Context, h *statedb.Handover) error {
 	}
 	state, done := c.LatestState()
 	defer done()
-	outcome, block, err := statedb.VersionAt(state.From, statedb.Key(statedb.SlotKey, h.Address[:], statedb.OutcomeSlot[:]), state.Block)
-	if err != nil || common.BytesToHash(outcome) != statedb.Approved {
+	outcome, block, err := state.OutcomeAt(h.Address, state.Block)
+	if err != nil || outcome != statedb.Approved {
 		return err
 	}
 	wasLeaving := h.IsLeaving

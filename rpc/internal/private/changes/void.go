@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -107,7 +106,7 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 		if vote.Number = promised.Number; !approves {
 			vote.Span = wire.Span{}
 		}
-		if err := statedb.Save(k.Journal.Db, statedb.Key(statedb.PromiseKey, group[:]), promised, pebble.Sync); err != nil {
+		if err := k.Journal.SavePromise(group, promised); err != nil {
 			return votes, err
 		}
 		votes = append(votes, offer.Motion)

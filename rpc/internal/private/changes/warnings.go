@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -85,16 +84,10 @@ func (c *Changes) warnings(ctx context.Context, p *wire.Proposal) ([]Warning, er
 	state, done := c.LatestState()
 	defer done()
 	warnings, search := []Warning{}, referenceSearch{state, candidates, map[common.Hash]codeReferences{}}
+	// Any other contract can neither be changed nor use one that is.
+	mayBeUser := func(a common.Address) bool { return before[a] != nil && wire.IsSubset(before[a], p.Before) }
 	// One pass over the accounts, in the order of their addresses, is much faster than looking up each.
-	err := statedb.EachAt(state.From, statedb.Key(statedb.AccountKey), state.Block, func(key, value []byte) error {
-		user, _ := statedb.ContractOf(key)
-		if before[user] == nil || !wire.IsSubset(before[user], p.Before) { // it can neither be changed nor use a contract that is
-			return nil
-		}
-		var contract statedb.Account
-		if err := rlp.DecodeBytes(value, &contract); err != nil {
-			return err
-		}
+	err := state.EachAccount(mayBeUser, func(user common.Address, contract statedb.Account) error {
 		uses, err := search.references(ctx, user, contract.Code)
 		for _, used := range uses {
 			remaining := AccessOf(after[user], after[used])
@@ -155,7 +148,7 @@ func (s referenceSearch) references(ctx context.Context, contract common.Address
 		return nil, ctx.Err()
 	}
 	found := maps.Clone(inCode)
-	err := statedb.EachAt(s.state.From, statedb.Key(statedb.SlotKey, contract[:]), s.state.Block, func(_, value []byte) error {
+	err := s.state.EachSlotValue(contract, func(value []byte) error {
 		s.scan(value, found)
 		return ctx.Err()
 	})

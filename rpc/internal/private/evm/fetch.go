@@ -3,7 +3,6 @@ package evm
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -24,8 +23,7 @@ func Names(tx *types.Transaction, name []byte) bool {
 // missing payloads has each block with such a transaction. That index differs between nodes, and can have blocks of a chain that
 // was replaced, so only the block itself decides.
 func (c *Chain) WasNamed(ctx context.Context, state *statedb.State, name []byte) (found bool, err error) {
-	err = statedb.Each(state.From, statedb.Key(statedb.MissingKey, name), nil, func(at, _ []byte) (bool, error) {
-		block := binary.BigEndian.Uint64(at[len(at)-8:])
+	err = state.EachBlockLacking(name, func(block uint64) (bool, error) {
 		if block > state.Block {
 			return true, nil
 		}

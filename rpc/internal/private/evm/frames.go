@@ -12,7 +12,6 @@ import (
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/vm"
 
-	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -69,7 +68,7 @@ func (g *Overlay) noteForeign(a common.Address) {
 // isAccount reports whether all parties can tell that an address without code hides no contract.
 func (g *Overlay) isAccount(a common.Address) bool {
 	return a == g.View.Tx.From || slices.Contains(g.precompiles, a) || g.StateDB.GetNonce(a) > 0 ||
-		must(g.View.private.Has(must(g.View.private.Group(g.View.group)).NonceKey(a)))
+		must(g.View.private.HasNonce(must(g.View.private.Group(g.View.group)), a))
 }
 
 // hooks returns the hooks that apply the rules and then call the tracer, which may be nil.
@@ -129,7 +128,7 @@ func (g *Overlay) enterCreation(op vm.OpCode, from, to common.Address) {
 		g.View.witnesses[from] = must(g.View.private.Witnesses(from))
 	}
 	for creator := range g.ancestors(to) {
-		if must(g.View.contract(creator)) != nil && must(g.View.private.Has(statedb.KeyOfChild(creator, statedb.ChildIDOf(to)))) {
+		if must(g.View.contract(creator)) != nil && must(g.View.private.IsChild(creator, to)) {
 			g.colliding = &to
 			return
 		}
@@ -189,7 +188,7 @@ func (g *Overlay) ancestors(a common.Address) iter.Seq[common.Address] {
 func (g *Overlay) recordChild(a common.Address) {
 	for creator := range g.ancestors(a) {
 		if g.touched[creator] != nil && !g.isGone(creator) {
-			g.View.private.SetFlag(statedb.KeyOfChild(creator, statedb.ChildIDOf(a)), true)
+			g.View.private.SetChild(creator, a)
 			return
 		}
 	}

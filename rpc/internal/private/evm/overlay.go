@@ -261,7 +261,7 @@ func (g *Overlay) keep() error {
 			private.SetAccount(a, after)
 		}
 		if before == nil && after.Code != types.EmptyCodeHash {
-			private.Codes[after.Code] = g.StateDB.GetCode(a)
+			private.SetCode(after.Code, g.StateDB.GetCode(a))
 		}
 		for slot := range slots {
 			if now, before := g.GetStateAndCommittedState(a, slot); now != before {

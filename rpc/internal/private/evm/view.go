@@ -83,7 +83,7 @@ func (v *view) sees(a common.Address, contract *statedb.Account) (bool, error) {
 // payload that is missing in any group with more parties could have created one, and would hold this group too.
 func (v *view) seesWider(a common.Address, contract *statedb.Account) (bool, error) {
 	seen := min(v.Tx.Seen, v.private.Block)
-	then, err := statedb.NewState(v.private.From, seen).Account(a)
+	then, err := v.private.At(seen).Account(a)
 	if then == nil || err != nil {
 		return false, err
 	}

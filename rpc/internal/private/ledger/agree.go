@@ -64,7 +64,7 @@ type Agreement struct {
 	wake         chan struct{}                           // of sendDigests
 	recovery     recovery
 
-	shared *sharedDigests // nil unless the transaction manager has all digests but the unsent ones; only sendDigests uses it
+	shared *statedb.SharedDigests // nil unless the transaction manager has all digests but the unsent ones; only sendDigests uses it
 }
 
 func newAgreement(l *Ledger, manager *tm.Client) *Agreement {
@@ -222,18 +222,18 @@ func (a *Agreement) compare() {
 	pending := a.pending
 	a.pending, a.next = map[*claim]bool{}, ^uint64(0)
 	for claim := range pending {
-		var own []byte
+		var own common.Hash
 		var err error
 		_, isHeld := a.holdOf(claim.contract, claim.block)
 		isDue := claim.block <= a.Head.Number && !isHeld
 		if isDue {
-			own, err = statedb.ReadAt(a.Store.Db, statedb.Key(statedb.DigestKey, claim.contract[:]), claim.block)
+			own, _, err = a.Store.DigestAt(claim.contract, claim.block)
 		}
 		if !isDue || err != nil {
 			a.pending[claim], a.next = true, min(a.next, claim.block)
 			continue
 		}
-		if common.BytesToHash(own) != claim.digest {
+		if own != claim.digest {
 			a.disputed[claim] = true
 		}
 		if parties := a.Contracts[claim.contract]; !slices.Contains(parties, claim.party) {
@@ -254,7 +254,7 @@ func (a *Agreement) clearSettled(contract common.Address) {
 		if !a.disputed[claim] {
 			continue
 		}
-		if own, err := statedb.ReadAt(a.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), claim.block); err == nil && common.BytesToHash(own) == claim.digest {
+		if own, _, err := a.Store.DigestAt(contract, claim.block); err == nil && own == claim.digest {
 			delete(a.disputed, claim)
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -15,35 +14,27 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// sharedDigests describes the digests that the transaction manager has. A clean stop stores it, so that the next start need not
-// send the digests of all contracts again.
-type sharedDigests struct {
-	Last   uint64           // the manager's number of the last digest
-	Block  uint64           // head at the stop
-	Unsent []common.Address // contracts whose latest digest was not sent by then
-}
-
-// loadShared takes the sharedDigests out of the store, so that a run that is killed leaves none behind.
+// loadShared reads which digests the transaction manager had at the last stop, if that was a clean one.
 func (a *Agreement) loadShared(directory string) error {
-	shared := new(sharedDigests)
-	if found, err := a.Store.Load(statedb.Key(statedb.SharedKey), shared); err != nil || !found {
+	shared, err := a.Store.TakeSharedDigests()
+	if shared == nil || err != nil {
 		return err
 	}
 	// After a restore, the other parties may have digests of blocks that are lost. A higher head is an earlier release's work.
 	if _, err := os.Stat(filepath.Join(directory, RestoredFile)); err != nil && a.Head.Number <= shared.Block {
 		a.shared = shared
 	}
-	return a.Store.Db.Delete(statedb.Key(statedb.SharedKey), pebble.Sync)
+	return nil
 }
 
-// saveShared stores the sharedDigests after Run has returned. Undone blocks may have removed contracts, whose digests the next
+// saveShared stores the SharedDigests after Run has returned. Undone blocks may have removed contracts, whose digests the next
 // start withdraws only if it finds nothing stored.
 func (a *Agreement) saveShared() error {
 	if a.shared == nil || a.recovery.rewinds > 0 || len(a.inHeldGroups) > 0 {
 		return nil
 	}
 	unsent := slices.Concat(a.shared.Unsent, slices.Collect(maps.Keys(a.unsent)), slices.Collect(maps.Keys(a.held)))
-	return statedb.Save(a.Store.Db, statedb.Key(statedb.SharedKey), sharedDigests{a.shared.Last, a.Head.Number, unsent}, pebble.Sync)
+	return a.Store.SaveSharedDigests(statedb.SharedDigests{Last: a.shared.Last, Block: a.Head.Number, Unsent: unsent})
 }
 
 // resume schedules the digests that the transaction manager lacks at a start, and reports whether the manager has answered.
@@ -106,7 +97,7 @@ func (a *Agreement) sendDigests(ctx context.Context) {
 		a.rUnlockAll()
 		if a.sendUnsent(ctx) && isCurrent && a.shared == nil {
 			if numbers, err := a.manager.WithdrawDigests(ctx, startClock); err == nil {
-				a.shared = &sharedDigests{Last: numbers.Last}
+				a.shared = &statedb.SharedDigests{Last: numbers.Last}
 			}
 		}
 	}
@@ -180,11 +171,11 @@ func (a *Agreement) takeUnsent() ([]tm.Digest, error) {
 		}
 		// Extensions are not compared: a new party knows those that the other parties have refused.
 		if len(parties) > 1 && a.Extensions[contract] == nil && a.isParty(contract) {
-			value, block, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), a.Head.Number)
+			digest, block, err := a.Store.DigestAt(contract, a.Head.Number)
 			if err != nil {
 				return digests, err
 			}
-			add(tm.Digest{Contract: contract, Block: block, Digest: common.BytesToHash(value), Parties: parties})
+			add(tm.Digest{Contract: contract, Block: block, Digest: digest, Parties: parties})
 		}
 		delete(a.unsent, contract)
 	}

@@ -27,14 +27,15 @@ func (r *blockRun) noteAnnouncement(c *statedb.Candidate) error {
 	first := slices.IndexFunc(r.block.Candidates, func(each *statedb.Candidate) bool { return evm.Names(each.Tx, name) })
 	isTaken, err := r.chain.WasNamed(r.ctx, r.State, name)
 	if err == nil && !isTaken && r.block.Candidates[first] == c {
-		r.State.Changes[string(statedb.Key(statedb.AnnouncedKey, name))], r.IsRelevant = c.Tx.Data(), true
+		r.State.SetAnnouncement(name, c.Tx.Data())
+		r.IsRelevant = true
 	}
 	return err
 }
 
 // Announced returns the payload with which a transaction from /storeraw has run, or nil if it has no announcement.
 func (r *Reader) Announced(ctx context.Context, tx common.Hash) (*wire.Transaction, error) {
-	data, err := statedb.ReadAt(r.Store.Db, statedb.Key(statedb.AnnouncedKey, AnnouncedName(tx)), r.Block())
+	data, err := r.Store.StateAt(r.Block()).Announcement(AnnouncedName(tx))
 	if len(data) == 0 {
 		return nil, err
 	}
@@ -43,7 +44,7 @@ func (r *Reader) Announced(ctx context.Context, tx common.Hash) (*wire.Transacti
 
 // runStored runs a transaction that may be its own marker.
 func (r *blockRun) runStored(c *statedb.Candidate) error {
-	data, err := r.State.Read(statedb.Key(statedb.AnnouncedKey, AnnouncedName(c.Tx.Hash())))
+	data, err := r.State.Announcement(AnnouncedName(c.Tx.Hash()))
 	if err != nil {
 		return err
 	} else if len(data) == 0 {

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -33,7 +31,8 @@ type blockRun struct {
 	tracers  map[common.Hash]*tracing.Hooks // by marker; those that were used are deleted
 }
 
-func (l *Ledger) newRun(ctx context.Context, c *evm.Chain, from pebble.Reader, b *statedb.Fetched) *blockRun {
+// newRun returns a run that adds its changes to the state before a block.
+func (l *Ledger) newRun(ctx context.Context, c *evm.Chain, before *statedb.State, b *statedb.Fetched) *blockRun {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
 	changing := slices.DeleteFunc(slices.Clone(l.changing), func(h FirstWait) bool { return h.At.Block() >= b.Number() })
@@ -44,7 +43,7 @@ func (l *Ledger) newRun(ctx context.Context, c *evm.Chain, from pebble.Reader, b
 		}
 	}
 	return &blockRun{
-		Ledger: l, Results: statedb.NewResults(statedb.NewState(from, b.Number()-1), &l.Registry), ctx: ctx, block: b, chain: c, manager: c.Manager,
+		Ledger: l, Results: statedb.NewResults(before, &l.Registry), ctx: ctx, block: b, chain: c, manager: c.Manager,
 		machine: c.NewMachine(ctx, c.ChainConfig(), b.Header), held: held, changing: changing, ballots: map[common.Hash]statedb.Ballot{},
 	}
 }
@@ -211,12 +210,13 @@ var errNeedsHeld = errors.New("the transaction reads a group that is paused")
 // execute runs a transaction. It waits instead if it reads a group with more parties that is held, or a contract whose change of
 // parties waits, or if its result depends on an open notice or on a twin that is held.
 func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender string) error {
-	group, before := wire.PartiesHash(t.Parties), r.State.Changes
+	group := wire.PartiesHash(t.Parties)
 	notices, err := r.openNotices(c, t)
 	wider, isHeld := r.held.First(r.block.Number(), t.Parties)
 	mayWait, readsWider := isHeld || len(r.changing)+len(notices) > 0, false
+	var before statedb.Savepoint
 	if mayWait {
-		before = maps.Clone(before)
+		before = r.State.Savepoint()
 	}
 	r.machine.Check = func(g *evm.Overlay) error {
 		if readsWider = g.ReadsWider(); !mayWait {
@@ -236,7 +236,8 @@ func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender str
 	}
 	if err == errNeedsHeld || err == errNeedsAnswer {
 		step := c.Step(group)
-		if r.State.Changes, step.Cause = before, statedb.CauseGroup; err == errNeedsAnswer {
+		r.State.RevertTo(before)
+		if step.Cause = statedb.CauseGroup; err == errNeedsAnswer {
 			step.Cause = statedb.CauseNotice
 		}
 		return r.wait(step)
@@ -245,7 +246,7 @@ func (r *blockRun) execute(c *statedb.Candidate, t *wire.Transaction, sender str
 	}
 	if t.Version >= wire.Version4 {
 		if receipt.Group = group; readsWider {
-			r.State.SetFlag(statedb.Key(statedb.ReadsKey, group[:]), true)
+			r.State.NoteWiderRead(group)
 		}
 	}
 	r.Receipts, r.Executed = append(r.Receipts, receipt), append(r.Executed, statedb.Executed{Placed: &ran, Receipt: receipt})

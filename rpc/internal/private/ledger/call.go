@@ -156,7 +156,7 @@ func (r *Reader) Trace(ctx context.Context, block uint64, tracers map[common.Has
 	if err != nil {
 		return err
 	}
-	run := r.newRun(ctx, r.chain, state.From, blocks[0])
+	run := r.newRun(ctx, r.chain, state.At(block-1), blocks[0])
 	run.tracers = maps.Clone(tracers)
 	for _, c := range blocks[0].Candidates {
 		if err := run.runCandidate(c); err != nil {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/evm"
@@ -53,14 +52,14 @@ func (x *Executor) runBlock(ctx context.Context, b *statedb.Fetched, isLatest bo
 		x.Agreement.blockRan(nil)
 		return errors.Join(err, x.saveHead())
 	}
-	r := x.newRun(ctx, x.Chain, x.Store.Db, b)
+	r := x.newRun(ctx, x.Chain, x.Store.StateAt(b.Number()-1), b)
 	if err := r.run(); err != nil {
 		return err
 	}
 	if r.List != nil {
 		return cmp.Or(x.enforceList(r.List), errStartOver)
 	}
-	if err := x.unopened.add(r.UnopenedBy); err != nil {
+	if err := x.unopened.Add(r.UnopenedBy); err != nil {
 		return err
 	}
 	if b.Number() > from.Scanned {
@@ -75,7 +74,7 @@ func (x *Executor) runBlock(ctx context.Context, b *statedb.Fetched, isLatest bo
 func (x *Executor) commit(r *blockRun, to statedb.Head, before *statedb.StoredBlock, sync bool) error {
 	wasChecked := r.block.Number() <= x.checked
 	if wasChecked { // a process that is killed before the guard has seen the new results checks them at its next start
-		if err := x.saveCheckedUpTo(r.block.Number()-1, pebble.NoSync); err != nil {
+		if err := x.saveCheckedUpTo(r.block.Number()-1, false); err != nil {
 			return err
 		}
 	}
@@ -91,7 +90,7 @@ func (x *Executor) commit(r *blockRun, to statedb.Head, before *statedb.StoredBl
 		err = x.checkBlock(r.block.Number(), stored)
 	}
 	if err == nil && wasChecked {
-		err = x.saveChecked(pebble.NoSync)
+		err = x.saveChecked(false)
 	}
 	if err = cmp.Or(err, x.moveTo(to, r, stored, before, changed, isNew && err == nil)); err != nil {
 		return evm.Fatal{Cause: err} // the store is ahead of the cache
@@ -113,7 +112,7 @@ func (x *Executor) moveTo(to statedb.Head, r *blockRun, stored, before *statedb.
 		}
 	}
 	for _, contract := range changed {
-		if _, isChanged := r.State.Changes[string(statedb.Key(statedb.AccountKey, contract[:]))]; isChanged {
+		if r.State.ChangesAccount(contract) {
 			if err := x.Directory.Update(r.State, contract); err != nil {
 				return err
 			}
@@ -138,5 +137,5 @@ func (x *Executor) saveHead() error {
 		return nil
 	}
 	x.saved = time.Now()
-	return statedb.Save(x.Store.Db, statedb.Key(statedb.HeadKey), x.Head, pebble.Sync)
+	return x.Store.SaveHead(x.Head)
 }

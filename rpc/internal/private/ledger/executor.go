@@ -175,7 +175,7 @@ func (x *Executor) undo(block uint64, isNewChain bool) ([]common.Address, error)
 	defer x.lock.Unlock()
 	var undone []statedb.Block
 	if len(x.subscribers) > 0 {
-		err := x.Store.Records(x.Head.Number, func(number uint64, found *statedb.StoredBlock) (bool, error) {
+		err := x.Store.RecordsBackFrom(x.Head.Number, func(number uint64, found *statedb.StoredBlock) (bool, error) {
 			if number > block {
 				undone = append(undone, found.Block(number, true))
 			}
@@ -191,7 +191,7 @@ func (x *Executor) undo(block uint64, isNewChain bool) ([]common.Address, error)
 	} else if err != nil {
 		return nil, err
 	}
-	state := statedb.NewState(x.Store.Db, block)
+	state := x.Store.StateAt(block)
 	for _, contract := range changed {
 		if err := x.Directory.Update(state, contract); err != nil {
 			return nil, evm.Fatal{Cause: err} // the cache is ahead of the store

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rpc"
@@ -115,7 +114,7 @@ func (x *Executor) Connect(ctx context.Context) error {
 	if err = x.Store.CompleteLogIndex(); err != nil {
 		return err
 	}
-	if _, err = x.Store.Load(statedb.Key(statedb.TipKey), &x.tip); err != nil {
+	if x.tip, err = x.Store.Tip(); err != nil {
 		return err
 	} else if x.tip.Number < x.Head.Number { // earlier releases store none
 		x.tip = x.Head
@@ -137,7 +136,7 @@ func (x *Executor) Connect(ctx context.Context) error {
 	if _, err = x.Manager.Refresh(ctx, nil); err != nil {
 		return err
 	}
-	_, err = x.Store.Load(statedb.Key(statedb.ServedKey), &x.served)
+	x.served, err = x.Store.Served()
 	if err = errors.Join(err, x.completeUntaggedIndex(ctx), x.noteHadUntagged(), x.loadAlwaysSince(ctx), x.endUntaggedForNewKey()); err != nil {
 		return err
 	}
@@ -146,7 +145,7 @@ func (x *Executor) Connect(ctx context.Context) error {
 		var now uint64
 		if now, _, err = x.Manager.Arrivals(ctx, nil); err == nil {
 			x.arrived = &now
-			err = statedb.Save(x.Store.Db, statedb.Key(statedb.ArrivalKey), now, pebble.Sync)
+			err = x.Store.SaveCursor(now, true)
 		}
 	}
 	if err == nil {
@@ -209,10 +208,9 @@ func (x *Executor) Advance(ctx context.Context) error {
 	return nil
 }
 
-// setTip stores the tip. The store's later writes reach the disk only with it.
 func (x *Executor) setTip(number uint64, hash common.Hash) error {
 	x.tip = statedb.Head{Number: number, Hash: hash}
-	return statedb.Save(x.Store.Db, statedb.Key(statedb.TipKey), x.tip, pebble.NoSync)
+	return x.Store.SaveTip(x.tip)
 }
 
 // fetched holds blocks in order, or an error.
@@ -269,7 +267,7 @@ func (x *Executor) prefetch(ctx context.Context, at statedb.Head, until uint64) 
 // leaveFork rolls back to the last block with private transactions that is on geth's chain.
 func (x *Executor) leaveFork(ctx context.Context, present uint64) error {
 	isLatest, last := true, uint64(0)
-	err := x.Store.Records(min(x.Head.Number, present), func(block uint64, found *statedb.StoredBlock) (bool, error) {
+	err := x.Store.RecordsBackFrom(min(x.Head.Number, present), func(block uint64, found *statedb.StoredBlock) (bool, error) {
 		header, err := evm.HeaderAt(ctx, x.geth, block)
 		if err != nil {
 			return false, err

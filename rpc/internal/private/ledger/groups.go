@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -29,14 +28,13 @@ func (r *Reader) GroupOf(parties []string, block uint64) (*statedb.Group, error)
 
 // RememberGroup makes GroupWithChainID find the group of these members before it has a contract.
 func (r *Reader) RememberGroup(parties []string) error {
-	hash := wire.PartiesHash(parties)
-	if known, err := statedb.Read(r.Store.Db, statedb.Key(statedb.PartiesKey, hash[:])); err != nil || known != nil {
+	if known, err := r.Store.KnownParties(wire.PartiesHash(parties)); err != nil || known != nil {
 		return err
 	}
 	if departed := r.manager.LastIdentity().Departed(parties); len(departed) > 0 {
 		return nil // they could not receive anything, and a client could fill the disk with such groups
 	}
-	return statedb.Save(r.Store.Db, statedb.Key(statedb.PartiesKey, hash[:]), parties, pebble.Sync)
+	return r.Store.SaveParties(parties)
 }
 
 // Groups returns the groups that this node is a party of after a block, as far as it knows them.
@@ -137,7 +135,7 @@ func (r *Reader) HolderAfter(g *statedb.Group, block uint64) (*statedb.Group, er
 			return g, nil
 		}
 		holder := &statedb.Group{ChainID: g.ChainID, FirstNonce: g.FirstNonce}
-		_, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, t.Group[:]), &holder.Parties)
+		holder.Parties, err = state.KnownParties(t.Group)
 		if err != nil || wire.Overlaps(holder.Parties, r.manager.LastIdentity().Keys) {
 			return holder, err
 		}
@@ -154,8 +152,7 @@ func (r *Reader) anyGroupWith(ctx context.Context, chainID, block uint64) (*stat
 		}
 		holders, err := r.Registry.Holders(state, origin)
 		for _, group := range holders {
-			var parties []string
-			if _, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, group[:]), &parties); err != nil {
+			if parties, err := state.KnownParties(group); err != nil {
 				return nil, err
 			} else if wire.Overlaps(parties, r.manager.LastIdentity().Keys) {
 				return r.chain.GroupIn(state, parties)
@@ -273,12 +270,13 @@ func (r *Reader) chainIn(state *statedb.State, chainID uint64, tenures []statedb
 		if i > 0 && t.Until < tenures[i-1].After { // this node was no party in between
 			chain.Eras = append(chain.Eras, statedb.Era{After: t.Until, Group: statedb.NoGroup})
 		}
-		era := statedb.Era{After: t.After, Group: t.Group}
-		if _, err := statedb.Load(state.From, statedb.Key(statedb.PartiesKey, t.Group[:]), &era.Parties); err != nil {
+		parties, err := state.KnownParties(t.Group)
+		if err != nil {
 			return chain, err
 		}
+		era := statedb.Era{After: t.After, Group: t.Group, Parties: parties}
 		// Results without tags name no group, so the blocks that may have some list those of all groups.
-		if untagged, err := untaggedMarkers(state.From, t.Group, t.After, t.Until, 1); len(untagged) > 0 || err != nil {
+		if untagged, err := state.UntaggedMarkers(t.Group, t.After, t.Until, 1); len(untagged) > 0 || err != nil {
 			if standing := r.Registry.Standing(t.Group); standing.IsFinalAfter(t.Until) {
 				era.After = standing.FinalAt
 				chain.Eras = append(chain.Eras, era)

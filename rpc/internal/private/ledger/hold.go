@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -132,25 +131,20 @@ func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
 
 // loadHolds reads the first waiting step of each group, and the changes that wait. The caller holds the lock.
 func (l *Ledger) loadHolds() error {
-	found, state := holds{}, statedb.NewState(l.Store.Db, l.Head.Number)
-	for from := statedb.UpperBound(statedb.Key(statedb.WaitingKey, common.Hash{}.Bytes())); from != nil; {
-		start := from
-		from = nil
-		err := statedb.Each(l.Store.Db, statedb.Key(statedb.WaitingKey), start, func(at, value []byte) (_ bool, err error) {
-			group := common.Hash(at[1:])
-			h := FirstWait{Since: cmp.Or(l.holds[group].Since, time.Now())}
-			if h.Parties, err = state.Parties(group); err == nil {
-				err = rlp.DecodeBytes(value, &h.Waiting)
-			}
-			found[group], from = h, statedb.UpperBound(statedb.Key(statedb.WaitingKey, group[:]))
-			return false, err
-		})
+	firsts, err := l.Store.FirstWaiting()
+	if err != nil {
+		return err
+	}
+	found, state := holds{}, l.Store.StateAt(l.Head.Number)
+	for group, step := range firsts {
+		parties, err := state.Parties(group)
 		if err != nil {
 			return err
 		}
+		found[group] = FirstWait{step, parties, cmp.Or(l.holds[group].Since, time.Now())}
 	}
 	var changing waitingChanges
-	err := l.Store.EachWaiting(common.Hash{}, func(w statedb.Waiting) bool {
+	err = l.Store.EachWaiting(common.Hash{}, func(w statedb.Waiting) bool {
 		change := FirstWait{w, w.After, time.Now()}
 		if i := slices.IndexFunc(l.changing, func(known FirstWait) bool { return known.At == w.At }); i >= 0 {
 			change.Since = l.changing[i].Since
@@ -185,8 +179,7 @@ func (a *Agreement) Describe(h FirstWait) string {
 // Ballot is like that of the registry, and also counts this node's promise.
 func (l *Ledger) Ballot(group common.Hash, own []string) (statedb.Ballot, error) {
 	b := l.Registry.Ballot(group, own)
-	var promised statedb.Promise
-	_, err := l.Journal.Load(statedb.Key(statedb.PromiseKey, group[:]), &promised)
+	promised, err := l.Journal.Promise(group)
 	if b.Served = promised.Served; promised.IsPending(b) {
 		b.Promised, b.Number = statedb.Reach{Span: promised.Span, IsWide: promised.IsWide}, promised.Number
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 
@@ -23,15 +22,11 @@ const (
 	IncidentKeyLost   = "key_lost"  // a restore has lost a TM key; see lost_blocks.go
 )
 
-// note stores an incident. Only the first of each kind and sender is kept, so that no party can fill the list. The log has all.
+// note stores an incident. The log also has those that the store leaves out.
 func (x *Executor) note(incident statedb.Incident) error {
 	fmt.Printf("WARN %s\n", incident.Text)
 	incident.ID = crypto.Keccak256Hash([]byte(incident.Kind), incident.Transaction[:])
-	at := statedb.Key(statedb.IncidentKey, []byte(incident.Kind+incident.Sender))
-	if earlier, err := statedb.Read(x.Store.Db, at); earlier != nil || err != nil {
-		return err
-	}
-	return statedb.Save(x.Store.Db, at, incident, pebble.Sync)
+	return x.Store.AddIncident(incident)
 }
 
 // Acknowledge ends an incident, and reports whether it existed.
@@ -44,7 +39,7 @@ func (x *Executor) Acknowledge(ctx context.Context, id common.Hash) (bool, error
 	all, err := x.Store.Incidents()
 	for _, incident := range all {
 		if incident.ID == id {
-			return true, x.Store.Db.Delete(statedb.Key(statedb.IncidentKey, []byte(incident.Kind+incident.Sender)), pebble.Sync)
+			return true, x.Store.DeleteIncident(incident)
 		}
 	}
 	return false, err
@@ -65,8 +60,7 @@ func (x *Executor) noteLostPayload(ctx context.Context, d *wire.Decided) error {
 	if d.Content().Kind != wire.VoidVote || d.IsOwn() || first == 0 || first.Block() > x.Head.Number {
 		return nil
 	}
-	var ran statedb.StoredBlock
-	_, err := x.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(first.Block())), &ran)
+	ran, err := x.Store.ResultsOf(first.Block())
 	if err != nil || !slices.ContainsFunc(ran.Receipts, func(r *wire.Receipt) bool {
 		return wire.PositionOf(first.Block(), int(r.Index)) == first && r.Group == wire.PartiesHash(d.Motion.Parties) && !IsRejected(r)
 	}) {
@@ -112,19 +106,16 @@ func (x *Executor) noteLeftOut(r *blockRun, before *statedb.StoredBlock) error {
 }
 
 // loadAlwaysSince finds the block since which this node has its present always_for. Older contracts need not have those parties.
-func (x *Executor) loadAlwaysSince(ctx context.Context) (err error) {
-	var stored struct {
-		Setting []string
-		Since   uint64
-	}
+func (x *Executor) loadAlwaysSince(ctx context.Context) error {
 	setting := x.Manager.LastIdentity().AlwaysFor
 	if setting == nil {
 		setting = x.always
 	}
-	if _, err = x.Store.Load(statedb.Key(statedb.AlwaysKey), &stored); err == nil && !slices.Equal(stored.Setting, setting) {
+	stored, err := x.Store.AlwaysFor()
+	if err == nil && !slices.Equal(stored.Setting, setting) {
 		stored.Setting = setting
 		if stored.Since, err = x.Chain.Height(ctx); err == nil {
-			err = statedb.Save(x.Store.Db, statedb.Key(statedb.AlwaysKey), stored, pebble.Sync)
+			err = x.Store.SaveAlwaysFor(stored)
 		}
 	}
 	x.alwaysSince = stored.Since

@@ -27,7 +27,7 @@ func (l *Ledger) Inspect() (_ inspection, done func()) {
 }
 
 func (l *Ledger) inspectLocked() inspection {
-	return inspection{&l.Directory, statedb.NewState(l.Store.Db, l.Head.Number), l.holds, l.changing, l}
+	return inspection{&l.Directory, l.Store.StateAt(l.Head.Number), l.holds, l.changing, l}
 }
 
 // BetweenBlocks calls a function while no block runs.

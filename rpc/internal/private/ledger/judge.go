@@ -282,11 +282,12 @@ func (a *Agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 
 // judgeLostReceipts refuses to say that a transaction has no private result, if its block has had some of a group that is stopped.
 func (a *Agreement) judgeLostReceipts(block uint64) error {
-	var entry statedb.ServedBlock
-	if len(a.differing) > 0 {
-		if _, err := a.Journal.Load(statedb.Key(statedb.ServedBlockKey, wire.Number(block)), &entry); err != nil {
-			return a.Journal.Blame(err)
-		}
+	if len(a.differing) == 0 {
+		return nil
+	}
+	entry, err := a.Journal.Entry(block)
+	if err != nil {
+		return err
 	}
 	for _, each := range entry.Groups {
 		if err := a.judgeServed(each.Group); err != nil {

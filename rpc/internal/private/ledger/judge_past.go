@@ -57,7 +57,7 @@ func (a *Agreement) judgeFormerHolders(parties []string, block uint64) error {
 	if len(a.holds)+len(a.changing) == 0 {
 		return nil
 	}
-	tenures, origin, err := a.Registry.Tenures(statedb.NewState(a.Store.Db, a.Head.Number), wire.PartiesHash(parties))
+	tenures, origin, err := a.Registry.Tenures(a.Store.StateAt(a.Head.Number), wire.PartiesHash(parties))
 	if err != nil {
 		return err
 	}
@@ -82,11 +82,11 @@ func (a *Agreement) judgeFormerGroups(contract common.Address, first, block uint
 	if len(a.holds) == 0 {
 		return nil
 	}
-	then, err := statedb.NewState(a.Store.Db, block).Account(contract)
+	then, err := a.Store.StateAt(block).Account(contract)
 	if then != nil && a.holds[then.Parties].Covers(block) { // as it can be by its checkpoint
 		return a.ErrHeld(a.holds[then.Parties])
 	}
-	returned, handoverErr := statedb.HandoverAfter(a.Store.Db, contract, first)
+	returned, handoverErr := a.Store.HandoverAfter(contract, first)
 	for _, h := range a.holds {
 		if returned != 0 && h.Covers(min(block, returned)) && wire.Overlaps(h.Parties, a.manager.LastIdentity().Former) {
 			return a.ErrHeld(h)
@@ -100,14 +100,14 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 	if block >= a.Head.Number {
 		return nil
 	}
-	if existed, err := statedb.NewState(a.Store.Db, block).Has(statedb.Key(statedb.AccountKey, contract[:])); existed || err != nil {
+	if existed, err := a.Store.StateAt(block).HasAccount(contract); existed || err != nil {
 		return cmp.Or(err, a.judgeAbsence(contract, block, false))
 	}
-	first, err := statedb.FirstBlockOf(a.Store.Db, contract)
+	first, err := a.Store.FirstBlockOf(contract)
 	errJoined := refusal(ReasonNoHistory, "this node got the private contract %v in block %d, and does not have its earlier states", contract, first)
 	// A change with tags runs even if the node has lost the transaction that has proposed it. Children have witnesses too.
-	handedOver, handoverErr := statedb.HandoverAfter(a.Store.Db, contract, block)
-	arrived, arrivalErr := statedb.NewState(a.Store.Db, first).Account(contract)
+	handedOver, handoverErr := a.Store.HandoverAfter(contract, block)
+	arrived, arrivalErr := a.Store.StateAt(first).Account(contract)
 	if err = cmp.Or(err, handoverErr, arrivalErr); err != nil {
 		return err
 	} else if arrived != nil && handedOver == first && slices.ContainsFunc(a.Registry.StepsIn(first), func(d *wire.Decided) bool {
@@ -120,11 +120,11 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 		if err != nil || !p.Names(contract) || arrived != nil && wire.PartiesHash(p.After()) != arrived.Parties {
 			continue
 		}
-		outcome, changed, failure := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.SlotKey, address[:], statedb.OutcomeSlot[:]), first)
+		outcome, changed, failure := a.Store.OutcomeAt(address, first)
 		if change, ok := a.Registry.Change(p.ID(address)); ok {
-			outcome, changed = statedb.Approved[:], change.At.Block()
+			outcome, changed = statedb.Approved, change.At.Block()
 		}
-		if err = failure; changed == first && common.BytesToHash(outcome) == statedb.Approved {
+		if err = failure; changed == first && outcome == statedb.Approved {
 			return errJoined
 		}
 	}
@@ -134,11 +134,11 @@ func (a *Agreement) judgeHistory(contract common.Address, block uint64) error {
 // judgeAbsence refuses to show a contract as this node had it last, if it has been handed over since or mayStillBeAway. A node whose
 // key had left the network does not know when it was removed, so the time from the last write on counts. It needs no lock.
 func (a *Agreement) judgeAbsence(contract common.Address, block uint64, mayStillBeAway bool) error {
-	returned, err := statedb.HandoverAfter(a.Store.Db, contract, block)
+	returned, err := a.Store.HandoverAfter(contract, block)
 	if err != nil || returned == 0 && !mayStillBeAway {
 		return err
 	}
-	_, last, err := statedb.VersionAt(a.Store.Db, statedb.Key(statedb.DigestKey, contract[:]), cmp.Or(returned, math.MaxUint64)-1)
+	_, last, err := a.Store.DigestAt(contract, cmp.Or(returned, math.MaxUint64)-1)
 	if last >= block || err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func (a *Agreement) judgeImports(named []common.Address) error {
 		if !p.IsImport() || first < 0 {
 			continue
 		}
-		if effect, err := statedb.NewState(a.Store.Db, a.Head.Number).Effect(p, address); err != nil {
+		if effect, err := a.Store.StateAt(a.Head.Number).Effect(p, address); err != nil {
 			return err
 		} else if effect == statedb.Applied {
 			return refusal(ReasonNoHistory, "the private contract %v came from another chain", p.Contracts[first])

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -34,7 +32,7 @@ func (x *Executor) learn(ctx context.Context, b *statedb.Fetched) error {
 		}
 		// Undo before the decision is stored: a process that is killed between the two does both again.
 		counted := x.Registry.Add(d)
-		err := cmp.Or(x.reopenVoided(counted), x.undoConflicts(counted))
+		err := cmp.Or(x.Journal.ReopenVoided(&x.Registry, counted.Motion.Parties, x.checkAgainFrom), x.undoConflicts(counted))
 		if err == nil {
 			err = x.Store.SaveDecision(d)
 		}
@@ -52,7 +50,7 @@ func (x *Executor) undoConflicts(d *wire.Decided) error {
 		first, err := x.FirstUntaggedUse(d.Motion.Parties, 0)
 		return errors.Join(err, x.undoFor(d, first))
 	case content.Kind == wire.Checkpoint:
-		if err := x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(content.Block)), nil, pebble.NoSync); err != nil {
+		if err := x.Store.MarkRelevant(content.Block); err != nil {
 			return err
 		}
 		own, err := x.SnapshotOfGroup(d.Motion.Parties, content.Block)
@@ -90,7 +88,7 @@ func (x *Executor) hasHandedOverState(change statedb.DecidedChange) (bool, error
 	if p == nil || p.ID(address) != change.Content().Change {
 		return false, nil
 	}
-	own, isKnown, err := (&statedb.Handover{Proposal: p, Address: address}).Digest(statedb.NewState(x.Store.Db, change.At.Block()))
+	own, isKnown, err := (&statedb.Handover{Proposal: p, Address: address}).Digest(x.Store.StateAt(change.At.Block()))
 	if own != (common.Hash{}) {
 		own = statedb.Snapshot{State: own}.Digest()
 	}
@@ -115,11 +113,11 @@ func (x *Executor) hasRunDespite(d *wire.Decided) (hasRun bool, err error) {
 	}
 	// A checkpoint has no receipt, and only the receipts of tagged transactions name their group.
 	cutoff := x.Registry.Standing(group).Cutoff
-	untagged, err := untaggedMarkers(x.Store.Db, group, span.First.Block()-1, span.Last.Block(), 1)
+	untagged, err := x.Store.UntaggedMarkers(group, span.First.Block()-1, span.Last.Block(), 1)
 	if len(untagged) > 0 || cutoff > 0 && span.Has(wire.PositionOf(cutoff, wire.LastStep)) || err != nil {
 		return true, err
 	}
-	err = x.Store.Records(span.Last.Block(), func(block uint64, found *statedb.StoredBlock) (bool, error) {
+	err = x.Store.RecordsBackFrom(span.Last.Block(), func(block uint64, found *statedb.StoredBlock) (bool, error) {
 		hasRun = slices.ContainsFunc(found.Receipts, func(r *wire.Receipt) bool {
 			return r.Group == group && span.Has(wire.PositionOf(block, int(r.Index))) && r.Reason != ReasonVoided && r.Reason != ReasonClosed
 		})
@@ -144,12 +142,8 @@ func (x *Executor) undoFor(d *wire.Decided, block uint64) error {
 func (x *Executor) lastUndecided(kept uint64) (uint64, error) {
 	// If a vote of this node is lost, the one that it has replaced or withdrawn is open again, and its steps have to wait.
 	block, hasLostVote := kept, map[common.Hash]bool{}
-	err := statedb.EachBackward(x.Store.Db, statedb.Key(statedb.DecisionKey), statedb.UpperBound(statedb.Key(statedb.DecisionKey)), func(_, value []byte) (bool, error) {
-		var d wire.Decided
-		if err := rlp.DecodeBytes(value, &d); err != nil {
-			return false, err
-		}
-		vote, _ := x.Registry.WouldCount(&d)
+	err := x.Store.DecisionsBackward(func(d *wire.Decided) bool {
+		vote, _ := x.Registry.WouldCount(d)
 		group, isOwnVote := wire.PartiesHash(vote.Motion.Parties), d.Content().Kind == wire.VoidVote && d.IsOwn()
 		isOpenAgain := isOwnVote && hasLostVote[group]
 		if isOwnVote && d.At.Block() > kept {
@@ -160,7 +154,7 @@ func (x *Executor) lastUndecided(kept uint64) (uint64, error) {
 		if first := x.firstDecidedBlock(d.Content()); first > 0 && (d.At.Block() > block || isOpenAgain) {
 			block = min(block, first-1)
 		}
-		return d.At.Block() > block || len(hasLostVote) > 0, nil
+		return d.At.Block() > block || len(hasLostVote) > 0
 	})
 	return block, err
 }
@@ -184,19 +178,7 @@ func (x *Executor) firstDecidedBlock(d *wire.Decision) uint64 {
 
 // forgetDecisions deletes the decisions after a block, as the chain has other blocks there now.
 func (x *Executor) forgetDecisions(after uint64) error {
-	db := x.Store.Db
-	if err := db.DeleteRange(statedb.Key(statedb.DecisionKey, wire.PositionOf(after+1, 0).Bytes()), statedb.UpperBound(statedb.Key(statedb.DecisionKey)), pebble.Sync); err != nil {
-		return err
-	}
-	if err := errors.Join(x.Registry.Load(db), x.Store.ForgetKeyLosses(after), x.loadKeyLosses()); err != nil {
-		return err
-	}
-	return statedb.Each(db, statedb.Key(statedb.ListedKey), nil, func(at, group []byte) (bool, error) {
-		if x.Registry.Standing(common.Hash(group)).IsFinal() {
-			return true, nil
-		}
-		return true, db.Delete(at, pebble.NoSync)
-	})
+	return errors.Join(x.Store.ForgetDecisions(after, &x.Registry), x.loadKeyLosses())
 }
 
 // admit checks a record whole. Verifying it takes time for each party that it names, so that comes last.

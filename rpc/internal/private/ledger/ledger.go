@@ -21,7 +21,7 @@ import (
 type Ledger struct {
 	Store    *statedb.Store
 	Journal  *statedb.Journal
-	unopened unopened
+	unopened statedb.Unopened
 	identity func() *tm.Identity // the last one that the transaction manager has given
 	Registry statedb.Registry
 	running  sync.Mutex // held while a block runs, so that this node does not vote to void a step that is running
@@ -71,11 +71,13 @@ func OpenLedger(path string, secret []byte) (*Ledger, error) {
 		callers: lru.NewCache[common.Address, bool](maxCachedCallers), RecoveryWait: func() time.Duration { return defaultRecoveryWait },
 		ComparisonWait: defaultComparisonWait,
 	}
-	if _, err = store.Load(statedb.Key(statedb.HeadKey), &l.Head); err == nil {
+	if l.Head, err = store.Head(); err == nil {
 		l.Directory, err = store.Directory()
 	}
-	_, checkedErr := store.Load(statedb.Key(statedb.CheckedKey), &l.checked)
-	if err = errors.Join(err, checkedErr, l.unopened.load(store.Db), l.Registry.Load(store.Db), l.loadHolds(), l.loadKeyLosses()); err != nil {
+	if err == nil {
+		l.checked, err = store.Checked()
+	}
+	if err = errors.Join(err, l.unopened.Load(store), l.Registry.Load(store), l.loadHolds(), l.loadKeyLosses()); err != nil {
 		return nil, errors.Join(err, l.CloseStores())
 	}
 	return l, nil
@@ -159,16 +161,15 @@ func (l *Ledger) At(block uint64) (then *statedb.State, done func() error, err e
 	if block > l.Head.Number {
 		return nil, nil, errNotRun(block)
 	}
-	snapshot := l.Store.Db.NewSnapshot()
-	return statedb.NewState(snapshot, block), snapshot.Close, nil
+	then, done = l.Store.FrozenAt(block)
+	return then, done, nil
 }
 
 // LatestState is like At, for the last block that has run.
 func (l *Ledger) LatestState() (state *statedb.State, done func() error) {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
-	snapshot := l.Store.Db.NewSnapshot()
-	return statedb.NewState(snapshot, l.Head.Number), snapshot.Close
+	return l.Store.FrozenAt(l.Head.Number)
 }
 
 // Contract returns the parties of a private contract that this node has.
@@ -231,8 +232,7 @@ func (l *Ledger) Mandatory(a common.Address) []string {
 func (l *Ledger) Marker(alias common.Hash) (common.Hash, bool) {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
-	value, err := statedb.ReadAt(l.Store.Db, statedb.Key(statedb.AliasKey, alias[:]), l.Head.Number)
-	return common.BytesToHash(value), err == nil && len(value) > 0
+	return l.Store.MarkerOf(alias, l.Head.Number)
 }
 
 // blockResults is the decoded record of a block.
@@ -256,8 +256,8 @@ func (l *Ledger) resultsOf(block uint64) (blockResults, error) {
 	if results, isKnown := l.decoded.Get(block); isKnown {
 		return results, nil
 	}
-	var found statedb.StoredBlock
-	if _, err := l.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(block)), &found); err != nil {
+	found, err := l.Store.ResultsOf(block)
+	if err != nil {
 		return blockResults{}, err
 	}
 	found.Block(block, false)

@@ -128,7 +128,7 @@ func (l *Ledger) lastLost(loss statedb.KeyLoss, block uint64, scope Scope) (last
 	}
 	for _, address := range scope.Addresses {
 		parties, isKnown := l.Contracts[address]
-		switch returned, err := statedb.HandoverAfter(l.Store.Db, address, loss.First); {
+		switch returned, err := l.Store.HandoverAfter(address, loss.First); {
 		case err != nil:
 			return 0, err
 		case l.Left[address] && wire.Overlaps(parties, loss.Lost):
@@ -146,7 +146,7 @@ func (l *Ledger) lastLost(loss statedb.KeyLoss, block uint64, scope Scope) (last
 // this node's groups has got that id, if any.
 func (l *Ledger) returnOfChain(loss statedb.KeyLoss, parties []string, after uint64) (returned uint64, wasLost bool, err error) {
 	group := wire.PartiesHash(parties)
-	tenures, origin, err := l.Registry.Tenures(statedb.NewState(l.Store.Db, l.Head.Number), group)
+	tenures, origin, err := l.Registry.Tenures(l.Store.StateAt(l.Head.Number), group)
 	for _, t := range tenures { // the earliest comes last
 		if t.After > after {
 			returned = t.After

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -23,13 +22,13 @@ func (x *Executor) mayConcernContracts(notice *wire.Decided) bool {
 
 // undoForAnswer goes back to the block of a change whose effect on this node differs from the answer.
 func (x *Executor) undoForAnswer(d *wire.Decided) error {
-	effect, block, err := statedb.VersionAt(x.Store.Db, statedb.Key(statedb.EffectKey, d.Content().Change[:]), x.Head.Number)
-	if isAccepted := d.Content().Kind == wire.Acceptance; err != nil || isAccepted == (len(effect) > 0) {
+	effect, block, err := x.Store.EffectAt(d.Content().Change, x.Head.Number)
+	if isAccepted := d.Content().Kind == wire.Acceptance; err != nil || isAccepted == (effect != common.Hash{}) {
 		return err
 	} else if isAccepted {
 		block = wire.Position(d.Content().Number).Block()
 	}
-	return errors.Join(x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(block)), nil, pebble.NoSync), x.undoFrom(block))
+	return errors.Join(x.Store.MarkRelevant(block), x.undoFrom(block))
 }
 
 // noteCorrection reports an answer that reverses an earlier one. The guard does not see all that changes then, as the failure of a
@@ -78,8 +77,8 @@ func (r *blockRun) openNotices(c *statedb.Candidate, t *wire.Transaction) ([]sta
 	if len(open) == 0 || t.Version < wire.Version4 {
 		return nil, nil
 	}
-	var before statedb.StoredBlock
-	if _, err := statedb.Load(r.State.From, statedb.Key(statedb.BlockKey, wire.Number(r.block.Number())), &before); err != nil || before.HasRun(c.Tx.Hash()) {
+	before, err := r.State.ResultsOf(r.block.Number())
+	if err != nil || before.HasRun(c.Tx.Hash()) {
 		return nil, err
 	}
 	return open, nil
@@ -114,7 +113,7 @@ func (r *blockRun) checkNotices(open []statedb.Notice, t *wire.Transaction, visi
 
 // followsNotice reports whether an open notice before a change makes that void if it is true. A change that has run keeps its effect.
 func (r *blockRun) followsNotice(change *statedb.Handover, at wire.Position) (bool, error) {
-	if effect, err := statedb.NewState(r.State.From, r.block.Number()).Effect(change.Proposal, change.Address); effect != (common.Hash{}) || err != nil {
+	if effect, err := r.State.At(r.block.Number()).Effect(change.Proposal, change.Address); effect != (common.Hash{}) || err != nil {
 		return false, err
 	}
 	for _, n := range r.Registry.NoticesFor(r.manager.LastIdentity()) {

@@ -21,7 +21,7 @@ func (r *Reader) WithPending(ctx context.Context, block uint64, markers []*types
 	if err != nil {
 		return nil, err
 	}
-	run := r.newRun(ctx, r.chain, state.From, next)
+	run := r.newRun(ctx, r.chain, state.At(next.Number()-1), next)
 	run.State.AddChanges(state)
 	if run.machine = machine; r.pending != nil {
 		maps.Copy(run.Gas, r.pending.Gas)

@@ -96,8 +96,7 @@ func (r *Reader) Results(block uint64) (statedb.Block, error) {
 	if block > r.Head.Number {
 		return statedb.Block{}, errNotRun(block)
 	}
-	var found statedb.StoredBlock
-	_, err := r.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(block)), &found)
+	found, err := r.Store.ResultsOf(block)
 	return found.Block(block, false), err
 }
 
@@ -106,12 +105,12 @@ func (r *Reader) Results(block uint64) (statedb.Block, error) {
 func (r *Reader) Creation(a common.Address) (*common.Hash, error) {
 	r.lock.RLock()
 	defer r.lock.RUnlock()
-	first, err := statedb.FirstBlockOf(r.Store.Db, a)
+	first, err := r.Store.FirstBlockOf(a)
 	if err != nil {
 		return nil, err
 	}
-	var found statedb.StoredBlock
-	if _, err := r.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(first)), &found); err != nil {
+	found, err := r.Store.ResultsOf(first)
+	if err != nil {
 		return nil, err
 	}
 	return found.Creation(a), nil

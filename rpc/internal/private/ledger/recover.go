@@ -158,7 +158,7 @@ func (a *Agreement) updateRecovery(identity *tm.Identity, current map[string]boo
 	if !isCurrent {
 		r.owners = ownersOf(identity, a.MarkerAccounts)
 	}
-	a.unopened.forget(func(sender common.Address) bool { return isCurrent || current[r.owners[sender]] })
+	a.unopened.Forget(func(sender common.Address) bool { return isCurrent || current[r.owners[sender]] })
 	Wake(a.wake) // digests may have been held back
 	return slices.ContainsFunc(identity.Members, r.isBehind)
 }

@@ -13,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
@@ -49,7 +48,7 @@ func (x *Executor) undoAfterBackup(ctx context.Context) error {
 		err = x.rollBack(min(number, x.Head.Number), true)
 	}
 	if err == nil && x.tip.Number > number {
-		err = cmp.Or(x.setTip(number, last.Hash()), x.Store.Db.LogData(nil, pebble.Sync))
+		err = cmp.Or(x.setTip(number, last.Hash()), x.Store.Sync())
 	}
 	if err != nil {
 		return err
@@ -84,13 +83,12 @@ func (x *Executor) noteOutdatedKeys(ctx context.Context, d *wire.Decided) error 
 	} else if err := x.noteKeyLoss(ctx, d); err != nil {
 		return err
 	}
-	return statedb.Save(x.Store.Db, statedb.Key(statedb.OutdatedKey), x.Manager.LastIdentity().Keys, pebble.Sync)
+	return x.Store.SaveOutdatedKeys(x.Manager.LastIdentity().Keys)
 }
 
 // undoForNewKeys has such a node read the whole chain again, once it has a further key.
 func (x *Executor) undoForNewKeys(ctx context.Context) error {
-	var outdated []string
-	if isNoted, err := x.Store.Load(statedb.Key(statedb.OutdatedKey), &outdated); !isNoted || err != nil {
+	if outdated, isNoted, err := x.Store.OutdatedKeys(); !isNoted || err != nil {
 		return err
 	} else if identity, err := x.Manager.Identity(ctx); err != nil || wire.IsSubset(identity.Keys, outdated) {
 		return err
@@ -103,7 +101,7 @@ func (x *Executor) undoForNewKeys(ctx context.Context) error {
 	if err := x.forgetDecisions(0); err != nil {
 		return evm.Fatal{Cause: err} // the registry may differ from the store
 	}
-	return x.Store.Db.Delete(statedb.Key(statedb.OutdatedKey), pebble.Sync)
+	return x.Store.ForgetOutdatedKeys()
 }
 
 // promiseLostVotes takes the node to have voted on all that holds it. It may have done so on the lost chain, with the hash of a block
@@ -134,16 +132,17 @@ func (x *Executor) promiseLostVotes(ctx context.Context, last uint64) error {
 			}
 		}
 	}
-	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.RestoredKey), last, pebble.Sync))
+	return x.Journal.SaveRestoredAt(last)
 }
 
 // promiseForOldSteps is promiseLostVotes for the steps of a block that begin to wait only now, as the state is older than the chain.
 func (x *Executor) promiseForOldSteps(r *blockRun) error {
-	var last uint64
 	if len(r.Waiting) == 0 || r.block.Number() <= x.lastServed.Number { // those have run before the restore, or since
 		return nil
-	} else if _, err := x.Journal.Load(statedb.Key(statedb.RestoredKey), &last); err != nil || r.block.Number() > last {
-		return x.Journal.Blame(err)
+	}
+	last, err := x.Journal.RestoredAt()
+	if err != nil || r.block.Number() > last {
+		return err
 	}
 	for _, step := range r.Waiting {
 		for _, group := range step.Groups {
@@ -166,5 +165,5 @@ func (x *Executor) promiseFrom(group common.Hash, votes statedb.Ballot, first wi
 		Number: max(votes.Number+1, uint64(time.Now().UnixMicro())), Span: wire.Span{First: first, Last: wire.PositionOf(last, wire.LastStep)},
 		Served: votes.Served,
 	}
-	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.PromiseKey, group[:]), promised, pebble.Sync))
+	return x.Journal.SavePromise(group, promised)
 }

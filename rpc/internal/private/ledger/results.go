@@ -3,46 +3,14 @@ package ledger
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
-
-// BlocksWithLogs returns the blocks of a range that may have logs for a query, in order.
-func BlocksWithLogs(in pebble.Reader, from, to uint64, addresses []common.Address, topics [][]common.Hash) (blocks []uint64, err error) {
-	var prefixes [][]byte
-	for _, address := range addresses {
-		prefixes = append(prefixes, statedb.Key(statedb.LogKey, common.LeftPadBytes(address[:], common.HashLength)))
-	}
-	if len(addresses) == 0 && len(topics) > 0 {
-		for _, topic := range topics[0] {
-			prefixes = append(prefixes, statedb.Key(statedb.LogKey, topic[:]))
-		}
-	}
-	if prefixes == nil {
-		prefixes = [][]byte{statedb.Key(statedb.RelevantKey)}
-	}
-	for _, prefix := range prefixes {
-		err := statedb.Each(in, prefix, slices.Concat(prefix, wire.Number(from)), func(at, _ []byte) (bool, error) {
-			block := binary.BigEndian.Uint64(at[len(prefix):])
-			if block <= to {
-				blocks = append(blocks, block)
-			}
-			return block < to, nil
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	slices.Sort(blocks)
-	return slices.Compact(blocks), nil
-}
 
 // LogQuery selects logs as eth_getLogs does.
 type LogQuery struct {
@@ -60,13 +28,13 @@ func (r *Reader) Logs(ctx context.Context, q LogQuery) (logs []*types.Log, err e
 	if q.To > state.Block {
 		return nil, errNotRun(q.To)
 	}
-	blocks, err := BlocksWithLogs(state.From, q.From, q.To, q.Addresses, q.Topics)
+	blocks, err := state.BlocksWithLogs(q.From, q.To, q.Addresses, q.Topics)
 	if err != nil {
 		return nil, err
 	}
 	for _, block := range blocks {
-		var found statedb.StoredBlock
-		if _, err := statedb.Load(state.From, statedb.Key(statedb.BlockKey, wire.Number(block)), &found); err != nil || ctx.Err() != nil {
+		found, err := state.ResultsOf(block)
+		if err != nil || ctx.Err() != nil {
 			return nil, cmp.Or(err, ctx.Err())
 		}
 		for _, log := range found.Block(block, false).LogsOn(q.Chain, q.Addresses) {

@@ -1,18 +1,14 @@
 package ledger
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -121,79 +117,26 @@ func (x *Executor) revisit(ctx context.Context, at uint64) error {
 	}
 	x.running.Lock()
 	defer x.running.Unlock()
-	var before statedb.StoredBlock
-	if _, err := x.Store.Load(statedb.Key(statedb.BlockKey, wire.Number(at)), &before); err != nil {
+	before, err := x.Store.ResultsOf(at)
+	if err != nil {
 		return err
 	}
-	r := x.newRun(ctx, x.Chain, x.Store.Db, blocks[0])
+	r := x.newRun(ctx, x.Chain, x.Store.StateAt(at-1), blocks[0])
 	if err := r.run(); err != nil {
 		return err
 	}
 	if r.List != nil {
 		return x.enforceList(r.List)
-	} else if x.Journal.IsTagsOnly.Load() && len(before.Waiting)+len(r.Waiting) == 0 && len(r.Receipts) == len(before.Receipts) && !r.addsContract(&before) {
+	} else if x.Journal.IsTagsOnly.Load() && len(before.Waiting)+len(r.Waiting) == 0 && len(r.Receipts) == len(before.Receipts) && !r.AddsContract(before) {
 		return nil // what has arrived counts no more
 	}
-	if err := errors.Join(x.noteLatePayloads(r, &before), x.noteLeftOut(r, &before)); err != nil {
+	if err := errors.Join(x.noteLatePayloads(r, before), x.noteLeftOut(r, before)); err != nil {
 		return err
 	}
-	if fits, err := r.onlyAddsTo(&before); err != nil {
+	if fits, err := r.OnlyAddsTo(before); err != nil {
 		return err
 	} else if !fits {
-		return errors.Join(x.Store.Db.Set(statedb.Key(statedb.RelevantKey, wire.Number(at)), nil, pebble.NoSync), x.undoFrom(at))
+		return errors.Join(x.Store.MarkRelevant(at), x.undoFrom(at))
 	}
-	return x.commit(r, x.Head, &before, false)
-}
-
-// addsContract reports whether the results have an account that a block's stored ones lack, as after a late handover without tags.
-func (r *blockRun) addsContract(before *statedb.StoredBlock) bool {
-	for changed := range r.State.Changes {
-		if changed[0] == statedb.AccountKey && !before.HasChanged(changed) {
-			return true
-		}
-	}
-	return false
-}
-
-// onlyAddsTo reports whether the results contain a block's stored ones, and add nothing that a later block could have used.
-func (r *blockRun) onlyAddsTo(before *statedb.StoredBlock) (bool, error) {
-	encoded := map[common.Hash][]byte{}
-	for _, receipt := range r.Receipts {
-		encoded[receipt.Transaction], _ = rlp.EncodeToBytes(receipt)
-	}
-	for _, receipt := range before.Receipts {
-		if old, _ := rlp.EncodeToBytes(receipt); !bytes.Equal(old, encoded[receipt.Transaction]) {
-			return false, nil
-		}
-		delete(encoded, receipt.Transaction)
-	}
-	isNewAndUntagged := func(e statedb.Executed) bool { return e.Version < wire.Version4 && encoded[e.Marker] != nil }
-	waitsOnlyNow := func(w statedb.Waiting) bool {
-		return !slices.ContainsFunc(before.Waiting, func(old statedb.Waiting) bool { return old.At == w.At && wire.IsSubset(w.Groups, old.Groups) })
-	}
-	if slices.ContainsFunc(r.Executed, isNewAndUntagged) || slices.ContainsFunc(r.Waiting, waitsOnlyNow) {
-		return false, nil
-	}
-	for _, changed := range before.Changed {
-		if _, isChanged := r.State.Changes[string(changed)]; !isChanged && changed[0] != statedb.DigestKey {
-			return false, nil
-		}
-	}
-	for changed, value := range r.State.Changes {
-		stored, err := statedb.ReadAt(r.State.From, []byte(changed), r.block.Number())
-		isSame := bytes.Equal(stored, value)
-		// A change without tags has held no group, so later blocks may depend on anything new that it brings.
-		if err != nil || len(r.Approved) > 0 && !(isSame && before.HasChanged(changed)) {
-			return false, err
-		} else if isSame || !statedb.IsContractKey([]byte(changed)) {
-			continue
-		}
-		contract, _ := statedb.ContractOf([]byte(changed))
-		for _, kind := range []byte{statedb.DigestKey, statedb.AccountKey} { // a handover writes the account even if nothing differs
-			if _, last, err := statedb.VersionAt(r.State.From, statedb.Key(kind, contract[:]), math.MaxUint64); err != nil || last > r.block.Number() {
-				return false, err
-			}
-		}
-	}
-	return true, nil
+	return x.commit(r, x.Head, before, false)
 }

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"quorumkit.invalid/rpc/internal/private/statedb"
 )
 
@@ -55,7 +53,7 @@ func (x *Executor) rewind(ctx context.Context) (hasMore bool, err error) {
 		return false, nil
 	}
 	// The cursor is saved after the blocks have run: a process that is killed between the two does both again.
-	if err = statedb.Save(x.Store.Db, statedb.Key(statedb.ArrivalKey), *x.arrived, &pebble.WriteOptions{Sync: hasRun}); err == nil {
+	if err = x.Store.SaveCursor(*x.arrived, hasRun); err == nil {
 		x.savedCursor = *x.arrived
 	}
 	return false, err

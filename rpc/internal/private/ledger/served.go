@@ -3,16 +3,13 @@ package ledger
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -41,16 +38,16 @@ func (l *Ledger) HasStoppedGroup() bool {
 }
 
 // checkBlock compares a block's results with the journal, and adds the new ones. The acknowledged groups get their present results.
-func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowledged ...common.Hash) error {
+func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowledged ...common.Hash) (err error) {
 	var entry statedb.ServedBlock
 	wasServed := block <= x.lastServed.Number
 	if wasServed {
-		if _, err := x.Journal.Load(statedb.Key(statedb.ServedBlockKey, wire.Number(block)), &entry); err != nil {
-			return x.Journal.Blame(err)
+		if entry, err = x.Journal.Entry(block); err != nil {
+			return err
 		}
 	}
 	isItemized := entry.IsItemized || len(entry.Groups) == 0
-	results, err := x.finalResults(block, found, isItemized)
+	results, err := x.Store.FinalResults(&x.Registry, block, found, isItemized)
 	if err != nil {
 		return err
 	}
@@ -88,8 +85,7 @@ func (x *Executor) checkBlock(block uint64, found *statedb.StoredBlock, acknowle
 		return nil
 	}
 	// A later block is checked again if its entry is lost, as the journal then lacks its head too.
-	options := &pebble.WriteOptions{Sync: block <= x.checked}
-	return x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.ServedBlockKey, wire.Number(block)), entry, options))
+	return x.Journal.SaveEntry(block, entry, block <= x.checked)
 }
 
 func (x *Executor) stopGroup(group common.Hash, found difference) error {
@@ -100,19 +96,19 @@ func (x *Executor) stopGroup(group common.Hash, found difference) error {
 	}
 	x.differing[group] = found
 	fmt.Printf("WARN %s\n", x.describeDifference(group, found).Text)
-	return x.saveChecked(pebble.Sync)
+	return x.saveChecked(true)
 }
 
 // saveChecked stores the last block that agrees with the journal, so that the next start finds the differences again.
-func (x *Executor) saveChecked(options *pebble.WriteOptions) error {
-	return x.saveCheckedUpTo(x.checked, options)
+func (x *Executor) saveChecked(sync bool) error {
+	return x.saveCheckedUpTo(x.checked, sync)
 }
 
-func (x *Executor) saveCheckedUpTo(agreed uint64, options *pebble.WriteOptions) error {
+func (x *Executor) saveCheckedUpTo(agreed uint64, sync bool) error {
 	for _, first := range x.differing {
 		agreed = min(agreed, first.block-1)
 	}
-	return statedb.Save(x.Store.Db, statedb.Key(statedb.CheckedKey), agreed, options)
+	return x.Store.SaveChecked(agreed, sync)
 }
 
 // isAtNewBlock reports whether the next block can be checked at once. While a node catches up or runs blocks again, a later block may
@@ -143,24 +139,17 @@ func (x *Executor) checkUpToHead(ctx context.Context) error {
 		}
 		return true, cmp.Or(ctx.Err(), x.checkBlock(block, found, acknowledged...))
 	}
-	err = statedb.Each(x.Journal.Db, statedb.Key(statedb.ServedBlockKey), statedb.Key(statedb.ServedBlockKey, wire.Number(from)), func(at, _ []byte) (bool, error) {
-		if found, err := statedb.Read(x.Store.Db, statedb.Key(statedb.BlockKey, at[1:])); found != nil || err != nil {
+	err = x.Journal.BlocksFrom(from, func(block uint64) (bool, error) {
+		if hasResults, err := x.Store.HasResults(block); hasResults || err != nil {
 			return true, err
 		}
-		return check(binary.BigEndian.Uint64(at[1:]), new(statedb.StoredBlock)) // all its results are gone
+		return check(block, new(statedb.StoredBlock)) // all its results are gone
 	})
 	first := max(from, x.Registry.FirstFinalBlock())
 	if x.lastServed.Number > 0 {
 		first = from
 	}
-	err = cmp.Or(err, statedb.Each(x.Store.Db, statedb.Key(statedb.BlockKey), statedb.Key(statedb.BlockKey, wire.Number(first)), func(at, value []byte) (bool, error) {
-		var found statedb.StoredBlock
-		if err := rlp.DecodeBytes(value, &found); err != nil {
-			return false, err
-		}
-		return check(binary.BigEndian.Uint64(at[1:]), &found)
-	}))
-	if err != nil {
+	if err = cmp.Or(err, x.Store.RecordsFrom(first, check)); err != nil {
 		return err
 	}
 	x.lock.Lock()
@@ -176,7 +165,7 @@ func (x *Executor) checkUpToHead(ctx context.Context) error {
 // noteChecked lets the gate serve up to a block. The caller holds the lock.
 func (x *Executor) noteChecked(to statedb.Head) error {
 	x.checked, x.lastServed = to.Number, to
-	return errors.Join(x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.LastServedKey), to, pebble.NoSync)), x.saveChecked(pebble.NoSync))
+	return errors.Join(x.Journal.SaveLastServed(to), x.saveChecked(false))
 }
 
 // forgetReplacedBlocks finds out whether the chain was replaced while the private state was being built again.
@@ -188,18 +177,7 @@ func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
 	if isSame, err := isOnChain(x.lastServed.Number, x.lastServed.Hash); isSame || err != nil || x.lastServed.Hash == (common.Hash{}) {
 		return err
 	}
-	var last uint64
-	err := statedb.EachBackward(x.Journal.Db, statedb.Key(statedb.ServedBlockKey), statedb.UpperBound(statedb.Key(statedb.ServedBlockKey)), func(at, value []byte) (bool, error) {
-		var entry statedb.ServedBlock
-		if err := rlp.DecodeBytes(value, &entry); err != nil {
-			return false, x.Journal.Blame(err)
-		}
-		isSame, err := isOnChain(binary.BigEndian.Uint64(at[1:]), entry.Hash)
-		if isSame {
-			last = binary.BigEndian.Uint64(at[1:])
-		}
-		return !isSame, err
-	})
+	last, err := x.Journal.LastMatch(isOnChain)
 	if err != nil {
 		return err
 	} else if err := x.promiseLostVotes(ctx, last); err != nil {
@@ -208,8 +186,7 @@ func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
 	return x.forgetServed(ctx, last)
 }
 
-// forgetServed deletes the journal's results after a block, as the chain has other blocks there now. Results of earlier blocks that
-// were written later may rest on a decision that is lost too, so they are open again.
+// forgetServed deletes the journal's results after a block, as the chain has other blocks there now.
 func (x *Executor) forgetServed(ctx context.Context, after uint64) error {
 	if after >= x.lastServed.Number {
 		return nil
@@ -218,51 +195,21 @@ func (x *Executor) forgetServed(ctx context.Context, after uint64) error {
 	if err != nil {
 		return err
 	}
-	kept, batch := statedb.Head{Number: after, Hash: header.Hash()}, x.Journal.Db.NewBatch()
-	defer batch.Close()
-	err = x.reopen(batch, 0, func(each statedb.ServedGroup) bool { return each.WrittenAt > after })
-	batch.DeleteRange(statedb.Key(statedb.ServedBlockKey, wire.Number(after+1)), statedb.UpperBound(statedb.Key(statedb.ServedBlockKey)), nil)
-	if err = errors.Join(err, statedb.Save(batch, statedb.Key(statedb.LastServedKey), kept, nil)); err == nil {
-		err = batch.Commit(pebble.Sync)
-	}
-	if err == nil {
+	kept := statedb.Head{Number: after, Hash: header.Hash()}
+	if err = x.Journal.ForgetAfter(kept, x.checkAgainFrom); err == nil {
 		x.lock.Lock()
 		defer x.lock.Unlock()
 		x.lastServed = kept
 	}
-	return x.Journal.Blame(err)
+	return err
 }
 
-// reopen has a batch of the journal forget some results. The gate serves them only when they have been checked, and so recorded, again.
-func (x *Executor) reopen(batch *pebble.Batch, from uint64, isForgotten func(statedb.ServedGroup) bool) error {
-	first, err := x.Journal.Reopen(batch, from, isForgotten)
-	if first == 0 || err != nil {
-		return err
-	}
+// checkAgainFrom closes the gate from a block on, as the journal forgets results there. It opens when they have been recorded again.
+func (x *Executor) checkAgainFrom(first uint64) error {
 	x.lock.Lock()
 	defer x.lock.Unlock()
 	x.checked = min(x.checked, first-1)
-	return x.saveChecked(pebble.Sync)
-}
-
-// reopenVoided lets results change if a vote has ended that this node's operator has cast against a step that the node had served.
-// That concerns the vote's group from there on, and the smaller groups, which may have read it.
-func (x *Executor) reopenVoided(d *wire.Decided) error {
-	group := wire.PartiesHash(d.Motion.Parties)
-	var promised statedb.Promise
-	_, err := x.Journal.Load(statedb.Key(statedb.PromiseKey, group[:]), &promised)
-	if err != nil || promised.Served == 0 || !x.Registry.Ballot(group, nil).IsVoid(promised.Served) {
-		return x.Journal.Blame(err)
-	}
-	batch := x.Journal.Db.NewBatch()
-	defer batch.Close()
-	err = x.reopen(batch, promised.Served.Block(), func(each statedb.ServedGroup) bool {
-		return wire.IsSubset(x.Registry.Standing(each.Group).Parties, d.Motion.Parties)
-	})
-	if promised.Served = 0; err == nil {
-		err = errors.Join(statedb.Save(batch, statedb.Key(statedb.PromiseKey, group[:]), promised, nil), batch.Commit(pebble.Sync))
-	}
-	return x.Journal.Blame(err)
+	return x.saveChecked(true)
 }
 
 // describeDifference returns the incident of a group that the guard has stopped.

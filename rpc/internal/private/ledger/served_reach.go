@@ -5,7 +5,6 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
-	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
@@ -45,7 +44,7 @@ func (l *Ledger) heirsOf(stopped common.Hash, from uint64) map[common.Hash][]str
 
 // dependsOn reports whether a group is among some others, or may have read one of them from a block on.
 func (l *Ledger) dependsOn(group common.Hash, others map[common.Hash][]string, from uint64) bool {
-	_, lastRead, err := statedb.VersionAt(l.Store.Db, statedb.Key(statedb.ReadsKey, group[:]), l.Head.Number)
+	lastRead, err := l.Store.LastWiderRead(group, l.Head.Number)
 	for other, wider := range others {
 		if other == group || (lastRead >= from || err != nil) && wire.IsSubset(l.Registry.Standing(group).Parties, wider) {
 			return true

@@ -7,9 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-	"github.com/ethereum/go-ethereum/common"
-
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
@@ -31,7 +28,7 @@ func (x *Executor) endUntaggedForNewKey() error {
 	isUnused, storeErr := x.isUnused() // an earlier release leaves the file
 	isNew := isUnused && slices.Equal(x.Manager.LastIdentity().Keys, []string{string(key)})
 	if err = errors.Join(err, storeErr); err == nil && isNew && x.ExcludesEarlier() {
-		err = x.takeOnlyTags()
+		err = x.Journal.TakeOnlyTags(x.Store, x.Head.Number)
 	}
 	if err != nil {
 		return err
@@ -59,7 +56,7 @@ func (l *Ledger) NeedsTags(identity *tm.Identity, parties []string) bool {
 
 // isUnused reports whether the node has seen no private transaction yet, not even before a repair.
 func (x *Executor) isUnused() (bool, error) {
-	hasMarkers, err := x.Store.HasAny(statedb.MissingKey, statedb.BlockKey)
+	hasMarkers, err := x.Store.HasSeenMarkers()
 	return !hasMarkers && !x.Journal.HadUntagged.Load(), err
 }
 
@@ -81,12 +78,10 @@ func (x *Executor) noteHadUntagged() error {
 	if x.Journal.HadUntagged.Load() {
 		return nil
 	}
-	if hasRun, err := x.Store.HasAny(statedb.UntaggedKey); err != nil || !hasRun {
+	if hasRun, err := x.Store.HasRunUntagged(); err != nil || !hasRun {
 		return err
 	}
-	err := x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.HadUntaggedKey), true, pebble.Sync))
-	x.Journal.HadUntagged.Store(err == nil)
-	return err
+	return x.Journal.NoteUntagged()
 }
 
 // EndUntagged ends the payloads without tags before the latest block runs, if nothing has needed them since before that block's
@@ -99,27 +94,7 @@ func (x *Executor) EndUntagged(next *statedb.Fetched) error {
 	if err != nil || int64(next.Header.Time) < end.Unix() || time.Now().Before(end) {
 		return err
 	}
-	return x.takeOnlyTags()
-}
-
-// takeOnlyTags stores the end of the payloads without tags, and the markers that have counted until now.
-func (x *Executor) takeOnlyTags() error {
-	err := x.Store.Records(x.Head.Number, func(_ uint64, found *statedb.StoredBlock) (more bool, err error) {
-		for _, receipt := range found.Receipts {
-			if receipt.Group == (common.Hash{}) {
-				err = errors.Join(err, x.Journal.Db.Set(statedb.Key(statedb.HasRunKey, receipt.Transaction[:]), []byte{1}, pebble.NoSync))
-			}
-		}
-		for _, step := range found.Waiting {
-			err = errors.Join(err, x.Journal.Db.Set(statedb.Key(statedb.HasRunKey, step.Transaction[:]), []byte{1}, pebble.NoSync))
-		}
-		return true, x.Journal.Blame(err)
-	})
-	if err == nil {
-		err = x.Journal.Blame(statedb.Save(x.Journal.Db, statedb.Key(statedb.TagsOnlyKey), true, pebble.Sync))
-	}
-	x.Journal.IsTagsOnly.Store(err == nil)
-	return err
+	return x.Journal.TakeOnlyTags(x.Store, x.Head.Number)
 }
 
 // needsUntagged reports whether a member may still send payloads without tags, or may have some that this node lacks.

@@ -39,17 +39,14 @@ func (l *Ledger) CheckNotUsedSince(identity *tm.Identity, p *wire.Proposal, cont
 	state, done := l.LatestState()
 	defer done()
 	for changed := state.Block + 1; changed >= block; { // each version of the account, until one from before the block
-		value, since, err := statedb.VersionAt(state.From, statedb.Key(statedb.AccountKey, contract[:]), changed-1)
-		then := statedb.NewState(state.From, since)
-		hasLeft, leftErr := then.Has(statedb.Key(statedb.LeftKey, contract[:]))
-		if changed, err = since, cmp.Or(err, leftErr); err != nil {
+		since, err := state.LastAccountWrite(contract, changed-1)
+		then := state.At(since)
+		found, accountErr := then.Account(contract)
+		hasLeft, leftErr := then.HasLeft(contract)
+		if changed, err = since, cmp.Or(err, accountErr, leftErr); err != nil {
 			return err
-		} else if hasLeft || len(value) == 0 {
+		} else if hasLeft || found == nil {
 			continue
-		}
-		found, err := then.Account(contract)
-		if err != nil {
-			return err
 		}
 		if parties, err := then.Parties(found.Parties); err != nil || !l.mayBeOutdated(identity, p, parties) {
 			return cmp.Or(err, fmt.Errorf("this node has had %v with %s since the change", contract, tm.JoinWithAnd(parties)))
@@ -75,9 +72,8 @@ func (l *Ledger) mayGetByCheckpoint(group common.Hash, h FirstWait, contracts ..
 	if !l.awaitsCheckpoint(group, h) {
 		return false
 	}
-	var step statedb.Waiting
 	at := wire.PositionOf(l.Registry.Standing(group).Cutoff, wire.LastStep)
-	isKnown, err := l.Store.Load(statedb.Key(statedb.WaitingKey, group[:], at.Bytes()), &step)
+	step, isKnown, err := l.Store.WaitingAt(group, at)
 	return !isKnown || err != nil || len(step.Name) > 0 || slices.ContainsFunc(contracts, step.Names)
 }
 

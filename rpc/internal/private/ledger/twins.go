@@ -44,7 +44,7 @@ func (a *Agreement) judgeShown(group common.Hash, addresses []common.Address, bl
 	if err := a.judgeServed(group); err != nil || !h.Covers(block) {
 		return err
 	}
-	state := statedb.NewState(a.Store.Db, block)
+	state := a.Store.StateAt(block)
 	for _, address := range addresses {
 		holder, err := state.Group(wire.PartiesHash(a.Contracts[address]))
 		isTwin, twinErr := a.Registry.MayBeTwin(state, holder, group)

@@ -32,10 +32,8 @@ func (l *Ledger) contractsOf(state *statedb.State, parties []string) ([]common.A
 		}
 	}
 	l.lock.RUnlock()
-	for changed := range state.Changes {
-		if changed[0] == statedb.AccountKey {
-			candidates[common.Address([]byte(changed[1:]))] = true
-		}
+	for _, address := range state.ChangedAccounts() {
+		candidates[address] = true
 	}
 	var found []common.Address
 	group := wire.PartiesHash(parties)
@@ -68,7 +66,7 @@ func (l *Ledger) SnapshotOfGroup(parties []string, block uint64) (s *statedb.Sna
 		return nil, err
 	}
 	s.Origin = g.Origin
-	s.Markers, err = untaggedMarkers(state.From, g.Parties, 0, block, math.MaxInt)
+	s.Markers, err = state.UntaggedMarkers(g.Parties, 0, block, math.MaxInt)
 	return s, err
 }
 
@@ -133,7 +131,7 @@ func (r *blockRun) runCheckpoint(d *wire.Decided) error {
 
 // enforceList stores a checkpoint's list, and undoes the blocks from the first marker that this node has treated otherwise.
 func (x *Executor) enforceList(list *statedb.MarkerList) error {
-	ran, err := untaggedMarkers(x.Store.Db, list.Group, 0, list.Block, math.MaxInt)
+	ran, err := x.Store.UntaggedMarkers(list.Group, 0, list.Block, math.MaxInt)
 	if err != nil {
 		return err
 	}

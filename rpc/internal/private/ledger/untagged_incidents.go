@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
@@ -19,7 +17,7 @@ func (x *Executor) noteServed() error {
 		return nil
 	}
 	x.served = x.Head.Number
-	return statedb.Save(x.Store.Db, statedb.Key(statedb.ServedKey), x.served, pebble.NoSync)
+	return x.Store.SaveServed(x.served)
 }
 
 func (x *Executor) mayHaveServed(parties []string, block uint64) bool {

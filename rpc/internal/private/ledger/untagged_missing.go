@@ -4,12 +4,9 @@ import (
 	"encoding/json"
 	"os"
 	"slices"
-	"sync"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 
-	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -18,57 +15,6 @@ import (
 // missed: as a marker without a payload. Such a marker belongs to other parties if the member that sent it has no payload for this
 // node. Until that member has answered, the contracts that the two share may be behind. An ordinary restart finds no such marker
 // of a member that has been away all along.
-
-// unopened holds the senders of the markers without a payload that no comparison has explained yet.
-type unopened struct {
-	db      *pebble.DB
-	mu      sync.Mutex
-	senders map[common.Address]bool
-}
-
-func (u *unopened) load(db *pebble.DB) error {
-	u.db, u.senders = db, map[common.Address]bool{}
-	return statedb.Each(db, statedb.Key(statedb.UnopenedKey), nil, func(at, _ []byte) (bool, error) {
-		u.senders[common.Address(at[1:])] = true
-		return true, nil
-	})
-}
-
-// add stores senders. They reach the disk no later than the block that is committed next.
-func (u *unopened) add(senders []common.Address) error {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	for _, sender := range senders {
-		if !u.senders[sender] {
-			if err := u.db.Set(statedb.Key(statedb.UnopenedKey, sender[:]), nil, pebble.NoSync); err != nil {
-				return err
-			}
-			u.senders[sender] = true
-		}
-	}
-	return nil
-}
-
-func (u *unopened) forget(isExplained func(common.Address) bool) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	for sender := range u.senders {
-		if isExplained(sender) && u.db.Delete(statedb.Key(statedb.UnopenedKey, sender[:]), pebble.NoSync) == nil {
-			delete(u.senders, sender)
-		}
-	}
-}
-
-func (u *unopened) has(matches func(common.Address) bool) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	for sender := range u.senders {
-		if matches(sender) {
-			return true
-		}
-	}
-	return false
-}
 
 // ownersOf returns the keys of the other members by their accounts, and by the marker accounts in a file of the node program's.
 func ownersOf(identity *tm.Identity, markerAccounts string) map[common.Address]string {
@@ -92,7 +38,7 @@ func ownersOf(identity *tm.Identity, markerAccounts string) map[common.Address]s
 // mayLackFrom reports whether a member may have the payload of a marker that this node could not open. The caller holds a.mu.
 func (a *Agreement) mayLackFrom(party string) bool {
 	r := &a.recovery
-	return !r.current[party] && r.isMember(party) && a.unopened.has(func(sender common.Address) bool {
+	return !r.current[party] && r.isMember(party) && a.unopened.Has(func(sender common.Address) bool {
 		owner, isKnown := r.owners[sender]
 		return !isKnown || owner == party
 	})

@@ -14,7 +14,7 @@ import (
 
 // runUntagged runs a transaction of versions 1 to 3, unless its group has left those behind.
 func (r *blockRun) runUntagged(c *statedb.Candidate) error {
-	listed, err := statedb.Read(r.State.From, statedb.Key(statedb.ListedKey, c.At.Bytes()))
+	listed, isListed, err := r.State.ListedGroup(c.At)
 	if err != nil {
 		return err
 	}
@@ -24,14 +24,14 @@ func (r *blockRun) runUntagged(c *statedb.Candidate) error {
 	}
 	t := c.Untagged()
 	switch {
-	case listed == nil && !isTaken:
+	case !isListed && !isTaken:
 		// The payload may arrive at any time, so only its sender's node lets it change the marker's receipt.
 		if c.Payload != nil && r.isOwn(c) && (t != nil || c.IsMarker()) {
 			r.reject(c, common.Hash{}, map[bool]string{true: ReasonMismatch, false: reasonUntagged}[t == nil])
 		}
 		return nil
-	case listed != nil && (t == nil || wire.PartiesHash(t.Parties) != common.Hash(listed)):
-		step := c.Step(common.Hash(listed))
+	case isListed && (t == nil || wire.PartiesHash(t.Parties) != listed):
+		step := c.Step(listed)
 		step.Name = c.Name()
 		_, err := r.admitTransaction(c, step)
 		return err
@@ -49,7 +49,7 @@ func (r *blockRun) runUntagged(c *statedb.Candidate) error {
 		return nil
 	}
 	group := r.State.AddGroup(t.Parties)
-	if g := r.Registry.Standing(group); g.IsFinal() && listed == nil {
+	if g := r.Registry.Standing(group); g.IsFinal() && !isListed {
 		hasList, err := r.Store.HasList(group)
 		if err != nil || hasList || g.NeedsTagsIn(r.block.Number()) {
 			if r.isOwn(c) {

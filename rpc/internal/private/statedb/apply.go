@@ -50,7 +50,7 @@ func (s *State) conflictsWithEarlier(p *wire.Proposal, address common.Address) (
 	// A handover has the state at the end of its block, so a contract takes one change in a block. A party can keep a signed record
 	// back, and so choose its block.
 	if p.IsTagged {
-		start, before := NewState(s.From, s.Block), wire.PartiesHash(p.Before)
+		start, before := s.At(s.Block), wire.PartiesHash(p.Before)
 		for _, each := range p.Contracts {
 			if contract, err := start.Account(each); contract == nil || contract.Parties != before || err != nil {
 				return true, err
@@ -92,7 +92,7 @@ func (s *State) CanApply(p *wire.Proposal) (refusal, err error) {
 	return nil, err
 }
 
-// apply gives the contracts their new parties. A node that leaves keeps their present state, and sets LeftKey to left.
+// apply gives the contracts their new parties. A node that leaves keeps their present state, and sets leftKey to left.
 func (s *State) apply(p *wire.Proposal, left []byte) error {
 	after := s.AddGroup(p.After())
 	for _, address := range p.Contracts {
@@ -110,12 +110,12 @@ func (s *State) apply(p *wire.Proposal, left []byte) error {
 		contract.Parties, contract.Extension = after, common.Address{} // an open extension can no longer take effect
 		s.SetAccount(address, *contract)
 		if left != nil {
-			s.Changes[string(Key(LeftKey, address[:]))] = left
+			s.changes[string(keyOf(leftKey, address[:]))] = left
 		}
 	}
 	for _, c := range p.Children {
 		if p.Names(c.Factory) {
-			s.SetFlag(KeyOfChild(c.Factory, c.ID), true)
+			s.setFlag(keyOfChild(c.Factory, c.ID), true)
 		}
 	}
 	return nil

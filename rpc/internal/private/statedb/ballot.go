@@ -333,7 +333,7 @@ type Promise struct {
 	Number uint64
 	Span   wire.Span
 	IsWide bool `rlp:"optional"`
-	// Served is the vote's first step if the node had served that before it lost the payload; see reopenVoided.
+	// Served is the vote's first step if the node had served that before it lost the payload; see Journal.ReopenVoided.
 	Served wire.Position `rlp:"optional"`
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
@@ -44,16 +43,16 @@ func NewResults(state *State, groups *Registry) *Results {
 // Commit writes a block's results and the head together. It returns the block's record, and the contracts that have changed.
 // before is the earlier record if the results add to it. Without sync a crash may lose them, and the block then runs again.
 func (s *Store) Commit(to Head, b *Fetched, r *Results, before *StoredBlock, sync bool) (*StoredBlock, []common.Address, error) {
-	batch, at := s.Db.NewBatch(), b.Number()
+	batch, at := s.db.NewBatch(), b.Number()
 	defer batch.Close()
 	contracts, err := s.addDigests(batch, r.State)
 	if err != nil {
 		return nil, nil, err
 	}
 	stored := &StoredBlock{Hash: b.Hash, Time: b.Header.Time, Receipts: r.Receipts, Waiting: r.Waiting}
-	for key, value := range r.State.Changes {
+	for key, value := range r.State.changes {
 		stored.Changed = append(stored.Changed, []byte(key))
-		batch.Set(Versioned([]byte(key), at), value, nil)
+		batch.Set(withVersion([]byte(key), at), value, nil)
 	}
 	if before != nil {
 		stored.Changed = append(stored.Changed, before.Changed...)
@@ -62,28 +61,28 @@ func (s *Store) Commit(to Head, b *Fetched, r *Results, before *StoredBlock, syn
 	slices.SortFunc(stored.Changed, bytes.Compare)
 	stored.Changed = slices.CompactFunc(stored.Changed, bytes.Equal)
 	saveWaiting(batch, r.Waiting)
-	r.State.SaveCodesAndGroups(batch)
+	r.State.saveCodesAndGroups(batch)
 	r.index(batch, at)
 	if len(r.Receipts) > 0 || len(r.Waiting) > 0 || r.IsRelevant || before != nil && len(before.Waiting) > 0 {
-		if err := Save(batch, Key(BlockKey, wire.Number(at)), stored, nil); err != nil {
+		if err := save(batch, keyOf(blockKey, wire.Number(at)), stored, nil); err != nil {
 			return nil, nil, err
 		}
-		batch.Set(Key(RelevantKey, wire.Number(at)), nil, nil)
+		batch.Set(keyOf(relevantKey, wire.Number(at)), nil, nil)
 		indexLogs(batch, at, r.Receipts)
 		saveIndexed(batch, to.Number)
 	}
-	Save(batch, Key(HeadKey), to, nil)
+	save(batch, keyOf(headKey), to, nil)
 	return stored, contracts, batch.Commit(&pebble.WriteOptions{Sync: sync})
 }
 
 // index writes the keys that lead from markers and payloads to their block.
 func (r *Results) index(batch *pebble.Batch, block uint64) {
 	for _, receipt := range r.Receipts {
-		batch.Set(Key(MarkerKey, receipt.Transaction[:]), wire.Number(block), nil)
+		batch.Set(keyOf(markerKey, receipt.Transaction[:]), wire.Number(block), nil)
 	}
 	for _, e := range r.Executed {
 		if e.Version < wire.Version4 {
-			IndexUntagged(batch, wire.PartiesHash(e.Parties), block, e.Receipt)
+			indexUntagged(batch, wire.PartiesHash(e.Parties), block, e.Receipt)
 		}
 	}
 	for _, payload := range r.Missing {
@@ -93,34 +92,34 @@ func (r *Results) index(batch *pebble.Batch, block uint64) {
 
 // saveIndexed notes that the indexes which earlier releases lack are complete up to a block.
 func saveIndexed(batch *pebble.Batch, block uint64) error {
-	return errors.Join(Save(batch, Key(IndexedKey), block, nil), Save(batch, Key(UntaggedUntilKey), block, nil))
+	return errors.Join(save(batch, keyOf(indexedKey), block, nil), save(batch, keyOf(untaggedUntilKey), block, nil))
 }
 
-func (s *State) SaveCodesAndGroups(batch *pebble.Batch) {
-	for hash, code := range s.Codes {
-		batch.Set(Key(CodeKey, hash[:]), code, nil)
+func (s *State) saveCodesAndGroups(batch *pebble.Batch) {
+	for hash, code := range s.codes {
+		batch.Set(keyOf(codeKey, hash[:]), code, nil)
 	}
 	for hash, parties := range s.groups {
-		Save(batch, Key(PartiesKey, hash[:]), parties, nil)
+		save(batch, keyOf(partiesKey, hash[:]), parties, nil)
 	}
 }
 
 // addDigests updates the sums of changed contracts, adds their digests to the changes, and returns these contracts.
 func (s *Store) addDigests(batch *pebble.Batch, after *State) ([]common.Address, error) {
 	sums := map[common.Address]*Sum{}
-	for changed, value := range after.Changes {
-		if !IsContractKey([]byte(changed)) {
+	for changed, value := range after.changes {
+		if !isContractKey([]byte(changed)) {
 			continue
 		}
-		before, err := ReadAt(s.Db, []byte(changed), after.Block+1) // a part of the block may be stored already
+		before, err := readAt(s.db, []byte(changed), after.Block+1) // a part of the block may be stored already
 		if err != nil {
 			return nil, err
 		} else if bytes.Equal(before, value) {
 			continue
 		}
-		contract, part := ContractOf([]byte(changed))
+		contract, part := contractOf([]byte(changed))
 		if sums[contract] == nil {
-			if sums[contract], err = loadSum(s.Db, contract); err != nil {
+			if sums[contract], err = loadSum(s.db, contract); err != nil {
 				return nil, err
 			}
 		}
@@ -128,8 +127,8 @@ func (s *Store) addDigests(batch *pebble.Batch, after *State) ([]common.Address,
 	}
 	for contract, total := range sums {
 		digest := total.Digest(contract)
-		after.Changes[string(Key(DigestKey, contract[:]))] = digest[:]
-		batch.Set(Key(SumKey, contract[:]), total.encode(), nil)
+		after.changes[string(keyOf(digestKey, contract[:]))] = digest[:]
+		batch.Set(keyOf(sumKey, contract[:]), total.encode(), nil)
 	}
 	return slices.Collect(maps.Keys(sums)), nil
 }
@@ -144,7 +143,7 @@ func (s *Store) Undo(from Head, block uint64, isNewChain bool) (Head, []common.A
 	all := map[common.Address]bool{}
 	for {
 		to, keys := Head{Number: block}, 0
-		err := s.Records(from.Number, func(number uint64, found *StoredBlock) (bool, error) {
+		err := s.RecordsBackFrom(from.Number, func(number uint64, found *StoredBlock) (bool, error) {
 			if number > block && keys >= MaxUndoneKeys {
 				to = Head{Number: number, Hash: found.Hash} // the hash shows a process that starts here whether it is on a fork
 			}
@@ -165,39 +164,35 @@ func (s *Store) Undo(from Head, block uint64, isNewChain bool) (Head, []common.A
 // undoAtOnce undoes blocks in one batch, and fills touched with the contracts that they had changed.
 func (s *Store) undoAtOnce(from, to Head, isNewChain bool, touched map[common.Address]bool) (Head, error) {
 	block := to.Number
-	batch := s.Db.NewBatch()
+	batch := s.db.NewBatch()
 	defer batch.Close()
-	err := Each(s.Db, Key(BlockKey), Key(BlockKey, wire.Number(block+1)), func(at, value []byte) (bool, error) {
-		var undone StoredBlock
-		if err := rlp.DecodeBytes(value, &undone); err != nil {
-			return false, err
-		}
+	err := s.RecordsFrom(block+1, func(at uint64, undone *StoredBlock) (bool, error) {
 		for _, changed := range undone.Changed {
-			if IsContractKey(changed) {
-				contract, _ := ContractOf(changed)
+			if isContractKey(changed) {
+				contract, _ := contractOf(changed)
 				touched[contract] = true
 			}
-			batch.Delete(Versioned(changed, binary.BigEndian.Uint64(at[1:])), nil)
+			batch.Delete(withVersion(changed, at), nil)
 		}
 		for _, receipt := range undone.Receipts {
-			batch.Delete(Key(MarkerKey, receipt.Transaction[:]), nil)
+			batch.Delete(keyOf(markerKey, receipt.Transaction[:]), nil)
 		}
 		deleteWaiting(batch, undone.Waiting)
-		return true, batch.Delete(at, nil)
+		return true, batch.Delete(keyOf(blockKey, wire.Number(at)), nil)
 	})
 	for contract := range touched {
-		total, failure := SumAt(s.Db, contract, block)
+		total, failure := s.SumAt(contract, block)
 		if failure != nil {
 			return from, failure
 		}
-		err = errors.Join(err, batch.Set(Key(SumKey, contract[:]), total.encode(), nil))
+		err = errors.Join(err, batch.Set(keyOf(sumKey, contract[:]), total.encode(), nil))
 	}
 	to.Scanned = from.Scanned
 	if isNewChain {
 		to.Scanned = block
-		err = errors.Join(err, batch.DeleteRange(Key(RelevantKey, wire.Number(block+1)), UpperBound(Key(RelevantKey)), nil))
+		err = errors.Join(err, batch.DeleteRange(keyOf(relevantKey, wire.Number(block+1)), upperBound(keyOf(relevantKey)), nil))
 	}
-	if err = errors.Join(err, Save(batch, Key(HeadKey), to, nil), s.lowerIndexed(batch, block)); err == nil {
+	if err = errors.Join(err, save(batch, keyOf(headKey), to, nil), s.lowerIndexed(batch, block)); err == nil {
 		err = batch.Commit(pebble.Sync)
 	}
 	if err != nil {
@@ -209,7 +204,7 @@ func (s *Store) undoAtOnce(from, to Head, isNewChain bool, touched map[common.Ad
 // missing returns the key for a payload that the transaction manager did not have. The shortest name of a payload, that in an
 // announcement, identifies it.
 func missing(payload []byte, block uint64) []byte {
-	return Key(MissingKey, common.RightPadBytes(payload, 32)[:32], wire.Number(block))
+	return keyOf(missingKey, common.RightPadBytes(payload, 32)[:32], wire.Number(block))
 }
 
 // ArrivalName returns the part of a payload's hash that each kind of marker has.
@@ -217,13 +212,20 @@ func ArrivalName(payload []byte) []byte { return payload[:wire.TaggedBytes-wire.
 
 // Arrived marks the blocks that lacked a payload as relevant, and returns them.
 func (s *Store) Arrived(name []byte) (blocks []uint64, err error) {
-	err = Each(s.Db, Key(MissingKey, name), nil, func(at, _ []byte) (bool, error) {
-		block := at[len(at)-8:]
-		blocks = append(blocks, binary.BigEndian.Uint64(block))
-		return true, s.Db.Set(Key(RelevantKey, block), nil, pebble.NoSync)
+	err = s.EachBlockLacking(name, func(block uint64) (bool, error) {
+		blocks = append(blocks, block)
+		return true, s.MarkRelevant(block)
 	})
 	return blocks, err
 }
+
+// MarkRelevant makes sure that a block is not skipped when blocks run again.
+func (s *Store) MarkRelevant(block uint64) error {
+	return s.db.Set(keyOf(relevantKey, wire.Number(block)), nil, pebble.NoSync)
+}
+
+// HasSeenMarkers reports whether any block has had a private transaction, of whichever parties.
+func (s *Store) HasSeenMarkers() (bool, error) { return s.hasAny(missingKey, blockKey) }
 
 // Next returns the next block to run.
 func (s *Store) Next(after Head) (uint64, error) {
@@ -231,31 +233,20 @@ func (s *Store) Next(after Head) (uint64, error) {
 	if after.Number >= after.Scanned {
 		return next, nil
 	}
-	return next, Each(s.Db, Key(RelevantKey), Key(RelevantKey, wire.Number(after.Number+1)), func(at, _ []byte) (bool, error) {
+	return next, eachKey(s.db, keyOf(relevantKey), keyOf(relevantKey, wire.Number(after.Number+1)), func(at, _ []byte) (bool, error) {
 		next = min(next, binary.BigEndian.Uint64(at[1:]))
 		return false, nil
 	})
 }
 
-// Records visits the blocks with private transactions, the latest first, until visit returns false.
-func (s *Store) Records(from uint64, visit func(block uint64, found *StoredBlock) (bool, error)) error {
-	return EachBackward(s.Db, Key(BlockKey), Key(BlockKey, wire.Number(from+1)), func(at, value []byte) (bool, error) {
-		var found StoredBlock
-		if err := rlp.DecodeBytes(value, &found); err != nil {
-			return false, err
-		}
-		return visit(binary.BigEndian.Uint64(at[1:]), &found)
-	})
-}
-
 // lowerIndexed makes the marks of the indexes end at a block, unless they end before it.
 func (s *Store) lowerIndexed(batch *pebble.Batch, block uint64) error {
-	for _, kind := range []byte{IndexedKey, UntaggedUntilKey, CheckedKey} {
+	for _, kind := range []byte{indexedKey, untaggedUntilKey, checkedKey} {
 		var last uint64
-		if _, err := s.Load(Key(kind), &last); err != nil {
+		if _, err := load(s.db, keyOf(kind), &last); err != nil {
 			return err
 		}
-		Save(batch, Key(kind), min(last, block), nil)
+		save(batch, keyOf(kind), min(last, block), nil)
 	}
 	return nil
 }

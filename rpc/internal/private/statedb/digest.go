@@ -63,14 +63,14 @@ func (s *Sum) Digest(contract common.Address) common.Hash {
 	return crypto.Keccak256Hash(contract[:], s.encode())
 }
 
-// ContractOf splits a key into the contract's address and the rest, which identifies a value of the contract.
-func ContractOf(key []byte) (common.Address, []byte) {
+// contractOf splits a key into the contract's address and the rest, which identifies a value of the contract.
+func contractOf(key []byte) (common.Address, []byte) {
 	return common.BytesToAddress(key[1 : 1+common.AddressLength]), key[1+common.AddressLength:]
 }
 
 // loadSum returns the latest sum of a contract.
 func loadSum(from pebble.Reader, contract common.Address) (*Sum, error) {
-	raw, err := Read(from, Key(SumKey, contract[:]))
+	raw, err := read(from, keyOf(sumKey, contract[:]))
 	if err != nil || raw == nil {
 		return new(Sum), err
 	}
@@ -78,11 +78,11 @@ func loadSum(from pebble.Reader, contract common.Address) (*Sum, error) {
 }
 
 // SumAt adds up a contract's sum from all its values as they were after a block.
-func SumAt(from pebble.Reader, contract common.Address, block uint64) (*Sum, error) {
+func (c committed) SumAt(contract common.Address, block uint64) (*Sum, error) {
 	total := new(Sum)
-	for _, kind := range ContractKinds {
-		err := EachAt(from, Key(kind, contract[:]), block, func(which, value []byte) error {
-			_, part := ContractOf(which)
+	for _, kind := range contractKinds {
+		err := eachAt(c.from, keyOf(kind, contract[:]), block, func(which, value []byte) error {
+			_, part := contractOf(which)
 			total.Replace(part, nil, value)
 			return nil
 		})

@@ -23,9 +23,9 @@ func (s *Store) Directory() (Directory, error) {
 		Left: map[common.Address]bool{}, Groups: map[common.Hash][]string{}, Sizes: map[common.Hash]int{},
 		Undone: map[common.Address][]string{},
 	}
-	latest := NewState(s.Db, ^uint64(0))
-	err := EachAt(s.Db, Key(AccountKey), latest.Block, func(key, _ []byte) error {
-		address, _ := ContractOf(key)
+	latest := s.StateAt(^uint64(0))
+	err := eachAt(s.db, keyOf(accountKey), latest.Block, func(key, _ []byte) error {
+		address, _ := contractOf(key)
 		return d.Update(latest, address)
 	})
 	return d, err
@@ -60,7 +60,7 @@ func (d *Directory) Update(state *State, address common.Address) error {
 		d.Extensions[address], err = state.Proposal(found)
 		return err
 	}
-	left, err := state.Has(Key(LeftKey, address[:]))
+	left, err := state.HasLeft(address)
 	if left {
 		d.Left[address] = true
 	} else {

@@ -8,6 +8,7 @@ import (
 	"math/big"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
@@ -30,7 +31,7 @@ type Lineage struct {
 
 // Group returns the group of the parties with this hash.
 func (s *State) Group(parties common.Hash) (Lineage, error) {
-	origin, err := s.Read(Key(OriginKey, parties[:]))
+	origin, err := s.read(keyOf(originKey, parties[:]))
 	if len(origin) == 0 {
 		return Lineage{parties, parties}, err
 	}
@@ -38,7 +39,7 @@ func (s *State) Group(parties common.Hash) (Lineage, error) {
 }
 
 func (s *State) setGroup(g Lineage) {
-	s.Changes[string(Key(OriginKey, g.Parties[:]))] = g.Origin[:]
+	s.changes[string(keyOf(originKey, g.Parties[:]))] = g.Origin[:]
 }
 
 func (g Lineage) seed(network *big.Int) []byte {
@@ -70,22 +71,27 @@ func CheckNonce(first, nonce uint64) error {
 // write the nonces of parties that have not approved it, whatever origin it claims.
 func (g Lineage) noncePrefix() []byte {
 	if g.Origin == g.Parties {
-		return Key(NonceKey, g.Parties[:])
+		return keyOf(nonceKey, g.Parties[:])
 	}
-	return Key(NonceKey, crypto.Keccak256(g.Parties[:], g.Origin[:]))
+	return keyOf(nonceKey, crypto.Keccak256(g.Parties[:], g.Origin[:]))
 }
 
-func (g Lineage) NonceKey(account common.Address) []byte {
+func (g Lineage) nonceKey(account common.Address) []byte {
 	return append(g.noncePrefix(), account[:]...)
 }
 
 // Nonce returns the nonce of an account's next signed transaction in a group.
 func (s *State) Nonce(network *big.Int, g Lineage, account common.Address) (uint64, error) {
-	value, err := s.Read(g.NonceKey(account))
+	value, err := s.read(g.nonceKey(account))
 	if err != nil || len(value) == 0 {
 		return g.FirstNonce(network), err
 	}
 	return binary.BigEndian.Uint64(value), nil
+}
+
+// HasNonce reports whether an account has used a nonce of a group.
+func (s *State) HasNonce(g Lineage, account common.Address) (bool, error) {
+	return s.has(g.nonceKey(account))
 }
 
 // AccountNonce is the nonce of an account's next signed transaction.
@@ -104,8 +110,8 @@ func (s *State) Nonces(g Lineage) ([]AccountNonce, error) {
 		}
 		return nil
 	}
-	err := EachAt(s.From, prefix, s.Block, add)
-	for changed, value := range s.Changes {
+	err := eachAt(s.from, prefix, s.Block, add)
+	for changed, value := range s.changes {
 		if len(changed) > len(prefix) && changed[:len(prefix)] == string(prefix) {
 			add([]byte(changed), value)
 		}
@@ -141,10 +147,10 @@ func (s *State) hasBeen(g Lineage, p *wire.Proposal) (bool, error) {
 }
 
 func (s *State) hasBeenSince(g Lineage, since uint64) (bool, error) {
-	first, firstErr := NewState(s.From, since).Group(g.Parties)
+	first, firstErr := s.At(since).Group(g.Parties)
 	present, presentErr := s.Group(g.Parties)
 	isFound := first == g || present == g
-	err := Each(s.From, Key(OriginKey, g.Parties[:]), nil, func(versioned, origin []byte) (bool, error) {
+	err := eachKey(s.from, keyOf(originKey, g.Parties[:]), nil, func(versioned, origin []byte) (bool, error) {
 		_, block := versionOf(versioned)
 		isFound = isFound || since < block && block <= s.Block && common.BytesToHash(origin) == g.Origin
 		return !isFound, nil
@@ -171,10 +177,10 @@ func (s *State) ReplaceGroup(parties, origin common.Hash, nonces []AccountNonce)
 	}
 	old, err := s.Nonces(g)
 	for _, each := range old {
-		s.Changes[string(g.NonceKey(each.Account))] = nil
+		s.changes[string(g.nonceKey(each.Account))] = nil
 	}
 	for _, each := range nonces {
-		s.Changes[string(g.NonceKey(each.Account))] = wire.Number(each.Next)
+		s.changes[string(g.nonceKey(each.Account))] = wire.Number(each.Next)
 	}
 	return errors.Join(groupErr, err)
 }
@@ -195,20 +201,25 @@ func (s *State) moveGroup(p *wire.Proposal, address common.Address, own []string
 		return err
 	}
 	for _, each := range nonces {
-		present, err := s.Read(after.NonceKey(each.Account))
+		present, err := s.read(after.nonceKey(each.Account))
 		if err != nil {
 			return err
 		}
 		if len(present) == 0 || binary.BigEndian.Uint64(present) < each.Next {
-			s.Changes[string(after.NonceKey(each.Account))] = wire.Number(each.Next)
+			s.changes[string(after.nonceKey(each.Account))] = wire.Number(each.Next)
 		}
 	}
 	return nil
 }
 
+// SaveParties makes EachGroup find a group that has no contract yet.
+func (s *Store) SaveParties(parties []string) error {
+	return save(s.db, keyOf(partiesKey, wire.PartiesHash(parties).Bytes()), parties, pebble.Sync)
+}
+
 // EachGroup visits the groups of all sets of parties that the store knows, and that have one of these keys.
 func (s *State) EachGroup(own []string, visit func(g Lineage, parties []string) error) error {
-	return Each(s.From, Key(PartiesKey), nil, func(key, value []byte) (bool, error) {
+	return eachKey(s.from, keyOf(partiesKey), nil, func(key, value []byte) (bool, error) {
 		var parties []string
 		if err := rlp.DecodeBytes(value, &parties); err != nil || !wire.Overlaps(own, parties) {
 			return true, err

@@ -98,7 +98,7 @@ func (h *Handover) Digest(state *State) (digest common.Hash, known bool, err err
 		if err != nil || contract == nil || contract.Parties != after {
 			return digest, false, err
 		}
-		value, err := state.Read(Key(DigestKey, address[:]))
+		value, err := state.read(keyOf(digestKey, address[:]))
 		if err != nil {
 			return digest, false, err
 		}
@@ -112,22 +112,22 @@ func (h *Handover) Digest(state *State) (digest common.Hash, known bool, err err
 // not apply. The block is still running, so its digests are not stored yet.
 func (h *Handover) DigestOfOwnCopy(running *State, own []string) (digest common.Hash, _ error) {
 	state := *running
-	state.Changes, state.groups = maps.Clone(state.Changes), maps.Clone(state.groups)
+	state.changes, state.groups = maps.Clone(state.changes), maps.Clone(state.groups)
 	if isApplied, err := state.ApplyOwnCopy(h.Proposal, h.Address, own); !isApplied || err != nil {
 		return digest, err
 	}
 	sums := map[common.Address]*Sum{}
 	for _, contract := range h.Contracts {
 		var err error
-		if sums[contract], err = SumAt(state.From, contract, state.Block); err != nil {
+		if sums[contract], err = state.SumAt(contract, state.Block); err != nil {
 			return digest, err
 		}
 	}
-	for changed, value := range state.Changes {
-		if !IsContractKey([]byte(changed)) {
+	for changed, value := range state.changes {
+		if !isContractKey([]byte(changed)) {
 			continue
-		} else if contract, part := ContractOf([]byte(changed)); h.Names(contract) {
-			before, err := ReadAt(state.From, []byte(changed), state.Block)
+		} else if contract, part := contractOf([]byte(changed)); h.Names(contract) {
+			before, err := readAt(state.from, []byte(changed), state.Block)
 			if err != nil {
 				return digest, err
 			}
@@ -197,9 +197,9 @@ func (h *Handover) EachPayload(state *State, send func(content any) error) error
 			if len(value) == 0 {
 				return nil
 			}
-			_, which := ContractOf(key)
+			_, which := contractOf(key)
 			part, err := reserve(address, len(which)+len(value))
-			if key[0] == ChildKey {
+			if key[0] == childKey {
 				part.Children = append(part.Children, wire.ChildID(which))
 			} else {
 				part.Slots = append(part.Slots, slotValue{common.BytesToHash(which), bytes.Clone(value)})
@@ -207,8 +207,8 @@ func (h *Handover) EachPayload(state *State, send func(content any) error) error
 			return err
 		}
 		err = errors.Join(
-			EachAt(state.From, Key(SlotKey, address[:]), state.Block, visit),
-			EachAt(state.From, Key(ChildKey, address[:]), state.Block, visit),
+			eachAt(state.from, keyOf(slotKey, address[:]), state.Block, visit),
+			eachAt(state.from, keyOf(childKey, address[:]), state.Block, visit),
 		)
 		if err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/rlp"
 
@@ -20,9 +21,23 @@ type Incident struct {
 	Text        string      `json:"text"`
 }
 
+func (i Incident) key() []byte { return keyOf(incidentKey, []byte(i.Kind+i.Sender)) }
+
+// AddIncident keeps only the first incident of each kind and sender, so that no party can fill the list.
+func (s *Store) AddIncident(incident Incident) error {
+	if earlier, err := read(s.db, incident.key()); earlier != nil || err != nil {
+		return err
+	}
+	return save(s.db, incident.key(), incident, pebble.Sync)
+}
+
+func (s *Store) DeleteIncident(incident Incident) error {
+	return s.db.Delete(incident.key(), pebble.Sync)
+}
+
 func (s *Store) Incidents() ([]Incident, error) {
 	all := []Incident{}
-	err := Each(s.Db, Key(IncidentKey), nil, func(_, value []byte) (bool, error) {
+	err := eachKey(s.db, keyOf(incidentKey), nil, func(_, value []byte) (bool, error) {
 		all = append(all, Incident{})
 		return true, rlp.DecodeBytes(value, &all[len(all)-1])
 	})
@@ -34,7 +49,7 @@ func (r *StoredBlock) Knows(tx common.Hash) bool {
 	return r.HasRun(tx) || slices.ContainsFunc(r.Waiting, func(w Waiting) bool { return w.Transaction == tx })
 }
 
-func (r *StoredBlock) HasChanged(key string) bool {
+func (r *StoredBlock) hasChanged(key string) bool {
 	_, isFound := slices.BinarySearchFunc(r.Changed, []byte(key), bytes.Compare)
 	return isFound
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sync/atomic"
 
@@ -25,51 +24,44 @@ const journalFormat = 2
 // served, its votes, and the end of payloads without tags. It is a store of its own, so that it lasts through a repair of the
 // private state.
 type Journal struct {
-	*Store
+	db          *pebble.DB
+	path        string
 	IsTagsOnly  atomic.Bool // see ledger/tags_only.go
 	HadUntagged atomic.Bool // such a payload has run on this node
 }
-
-// First byte of the keys in the journal, which also has FormatKey and PromiseKey.
-const (
-	ServedBlockKey = 'b' // block: ServedBlock
-	HasRunKey      = 't' // hash of a marker without a tag: nothing; it has counted before the end of those
-	LastServedKey  = 'H' // head
-	TagsOnlyKey    = 'T'
-	HadUntaggedKey = 'U'
-	RestoredKey    = 'R' // the last block that the chain has kept in its latest restore
-)
 
 func OpenJournal(path string, secret []byte, state *Store) (*Journal, error) {
 	opened, err := OpenStore(path, secret, SmallCache)
 	if err != nil {
 		return nil, err
 	}
-	j := &Journal{Store: opened}
-	isTagsOnly, err := j.Load(Key(TagsOnlyKey), new(bool))
+	j := &Journal{db: opened.db, path: path}
+	isTagsOnly, err := load(j.db, keyOf(tagsOnlyKey), new(bool))
 	j.IsTagsOnly.Store(isTagsOnly)
-	hadUntagged, untaggedErr := j.Load(Key(HadUntaggedKey), new(bool))
+	hadUntagged, untaggedErr := load(j.db, keyOf(hadUntaggedKey), new(bool))
 	j.HadUntagged.Store(hadUntagged)
 	if err = errors.Join(err, untaggedErr, j.takePromises(state)); err != nil {
-		return nil, errors.Join(j.Blame(err), j.Close())
+		return nil, errors.Join(j.blame(err), j.Close())
 	}
 	return j, nil
 }
 
+func (j *Journal) Close() error { return j.db.Close() }
+
 // takePromises moves the promises of version 4 out of the private state.
 func (j *Journal) takePromises(state *Store) error {
-	return Each(state.Db, Key(PromiseKey), nil, func(at, value []byte) (bool, error) {
-		if err := j.Db.Set(at, value, pebble.Sync); err != nil {
+	return eachKey(state.db, keyOf(promiseKey), nil, func(at, value []byte) (bool, error) {
+		if err := j.db.Set(at, value, pebble.Sync); err != nil {
 			return false, err
 		}
-		return true, state.Db.Delete(at, pebble.Sync)
+		return true, state.db.Delete(at, pebble.Sync)
 	})
 }
 
-// Blame names the journal in an error, so that the node program advises the repair of the right store.
-func (j *Journal) Blame(err error) error {
+// blame names the journal in an error, so that the node program advises the repair of the right store.
+func (j *Journal) blame(err error) error {
 	if err != nil {
-		err = fmt.Errorf("%s: %w", j.Path, err)
+		err = fmt.Errorf("%s: %w", j.path, err)
 	}
 	return err
 }
@@ -77,112 +69,118 @@ func (j *Journal) Blame(err error) error {
 // Bind ties the journal to a chain, and returns the last block that the node has served. Nothing of another chain counts.
 func (j *Journal) Bind(genesis common.Hash) (last Head, err error) {
 	var found storeHeader
-	if _, err = j.Load(Key(FormatKey), &found); err == nil && found.Version > journalFormat {
+	if _, err = load(j.db, keyOf(formatKey), &found); err == nil && found.Version > journalFormat {
 		err = fmt.Errorf("it has format %d, and this release reads %d", found.Version, journalFormat)
 	} else if err == nil && found.Version != 0 && found.Genesis != genesis {
 		j.IsTagsOnly.Store(false)
 		j.HadUntagged.Store(false)
-		err = j.Db.DeleteRange([]byte{0}, []byte{0xff}, pebble.Sync)
+		err = j.db.DeleteRange([]byte{0}, []byte{0xff}, pebble.Sync)
 	}
 	if err == nil && found != (storeHeader{journalFormat, genesis}) {
-		err = Save(j.Db, Key(FormatKey), storeHeader{journalFormat, genesis}, pebble.Sync)
+		err = save(j.db, keyOf(formatKey), storeHeader{journalFormat, genesis}, pebble.Sync)
 	}
 	if err == nil {
-		_, err = j.Load(Key(LastServedKey), &last)
+		_, err = load(j.db, keyOf(lastServedKey), &last)
 	}
-	return last, j.Blame(err)
+	return last, j.blame(err)
 }
 
-// A Fingerprint is the start of a hash. It is long enough that nobody can find two results with the same.
-type Fingerprint [16]byte
-
-// ServedBlock is the journal's entry for a block.
-type ServedBlock struct {
-	Hash   common.Hash
-	Groups []ServedGroup
-	// IsItemized is not set in the entries of format 1, which have Contracts in the place of results for each contract.
-	IsItemized bool `rlp:"optional"`
+// SaveLastServed stores the block that Bind returns.
+func (j *Journal) SaveLastServed(last Head) error {
+	return j.blame(save(j.db, keyOf(lastServedKey), last, pebble.NoSync))
 }
 
-// ServedGroup has the results of one group in one block. The zero value stands for none.
-type ServedGroup struct {
-	Group     common.Hash
-	Results   []ServedResult
-	Contracts Fingerprint // of the digests of those that have changed
-	IsOpen    bool        // some of its steps wait, so it may get more results
-	WrittenAt uint64      // the node's head then
-	// OnlyFor has the contracts that may get more results, sorted, if only changes of parties wait and do not pause the whole group.
-	OnlyFor []common.Address `rlp:"optional"`
+// Entry returns the results that the node has served of a block, which may be none.
+func (j *Journal) Entry(block uint64) (ServedBlock, error) {
+	entry, err := loaded[ServedBlock](j.db, keyOf(servedBlockKey, wire.Number(block)))
+	return entry, j.blame(err)
 }
 
-// A ServedResult is a receipt, or something that has happened to a contract.
-type ServedResult struct {
-	Index    uint // of a receipt's transaction in its block, and otherwise ServedWrites or ServedArrival
-	Result   Fingerprint
-	Contract common.Address `rlp:"optional"`
+func (j *Journal) SaveEntry(block uint64, entry ServedBlock, sync bool) error {
+	return j.blame(save(j.db, keyOf(servedBlockKey, wire.Number(block)), entry, &pebble.WriteOptions{Sync: sync}))
 }
 
-// No block has that many transactions.
-const (
-	ServedWrites = math.MaxUint32 - iota
-	ServedArrival
-)
-
-func (r ServedResult) compare(other ServedResult) int {
-	return cmp.Or(cmp.Compare(r.Index, other.Index), r.Contract.Cmp(other.Contract))
-}
-
-// MayGet reports whether a result can still be added.
-func (s ServedGroup) MayGet(r ServedResult) bool {
-	_, isNamed := slices.BinarySearchFunc(s.OnlyFor, r.Contract, common.Address.Cmp)
-	return s.IsOpen && (len(s.OnlyFor) == 0 || isNamed && r.Index >= ServedArrival)
-}
-
-// AgreesWith reports whether two runs of a block can have the same results in the end.
-func (s ServedGroup) AgreesWith(other ServedGroup) bool {
-	return s.mayHaveAllOf(other) && other.mayHaveAllOf(s) && (s.IsOpen || other.IsOpen || s.Contracts == other.Contracts)
-}
-
-func (s ServedGroup) mayHaveAllOf(other ServedGroup) bool {
-	own := slices.SortedFunc(slices.Values(s.Results), ServedResult.compare)
-	return !slices.ContainsFunc(other.Results, func(r ServedResult) bool {
-		i, has := slices.BinarySearchFunc(own, r, ServedResult.compare)
-		return has && own[i] != r || !has && !s.MayGet(r)
+// BlocksFrom visits the blocks with entries from one on, until visit returns false.
+func (j *Journal) BlocksFrom(first uint64, visit func(block uint64) (bool, error)) error {
+	return eachKey(j.db, keyOf(servedBlockKey), keyOf(servedBlockKey, wire.Number(first)), func(at, _ []byte) (bool, error) {
+		return visit(binary.BigEndian.Uint64(at[1:]))
 	})
 }
 
-// With returns the results with those of another run too.
-func (s ServedGroup) With(other ServedGroup) ServedGroup {
-	s.Results = slices.Concat(s.Results, other.Results)
-	slices.SortStableFunc(s.Results, ServedResult.compare)
-	s.Results = slices.Compact(s.Results)
-	if s.IsOpen && len(s.OnlyFor) == 0 {
-		s.OnlyFor = other.OnlyFor
-	}
-	return s
+// LastMatch returns the last block with an entry whose hash matches, or 0.
+func (j *Journal) LastMatch(matches func(block uint64, hash common.Hash) (bool, error)) (last uint64, err error) {
+	err = eachBackward(j.db, keyOf(servedBlockKey), upperBound(keyOf(servedBlockKey)), func(at, value []byte) (bool, error) {
+		var entry ServedBlock
+		if err := rlp.DecodeBytes(value, &entry); err != nil {
+			return false, j.blame(err)
+		}
+		block := binary.BigEndian.Uint64(at[1:])
+		isMatch, err := matches(block, entry.Hash)
+		if isMatch {
+			last = block
+		}
+		return !isMatch, err
+	})
+	return last, err
 }
 
-// Reopen forgets some results from a block on. It returns the first block that had any, or 0.
-func (j *Journal) Reopen(batch *pebble.Batch, from uint64, isForgotten func(ServedGroup) bool) (first uint64, err error) {
-	err = Each(j.Db, Key(ServedBlockKey), Key(ServedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
+// ForgetAfter deletes the results after a block. Results of earlier blocks that were written later may rest on a decision that is lost
+// too, so they are open again. See reopen for prepare.
+func (j *Journal) ForgetAfter(kept Head, prepare func(first uint64) error) error {
+	batch := j.db.NewBatch()
+	defer batch.Close()
+	err := j.reopen(batch, 0, func(served ServedGroup) bool { return served.WrittenAt > kept.Number }, prepare)
+	batch.DeleteRange(keyOf(servedBlockKey, wire.Number(kept.Number+1)), upperBound(keyOf(servedBlockKey)), nil)
+	if err = errors.Join(err, save(batch, keyOf(lastServedKey), kept, nil)); err == nil {
+		err = batch.Commit(pebble.Sync)
+	}
+	return j.blame(err)
+}
+
+// ReopenVoided lets results change if a vote has ended that this node's operator has cast against a step that the node had served.
+// That concerns the vote's parties from there on, and the smaller groups, which may have read them. See reopen for prepare.
+func (j *Journal) ReopenVoided(r *Registry, parties []string, prepare func(first uint64) error) error {
+	group := wire.PartiesHash(parties)
+	promised, err := j.Promise(group)
+	if err != nil || promised.Served == 0 || !r.Ballot(group, nil).IsVoid(promised.Served) {
+		return err
+	}
+	batch := j.db.NewBatch()
+	defer batch.Close()
+	mayChange := func(served ServedGroup) bool { return wire.IsSubset(r.Standing(served.Group).Parties, parties) }
+	err = j.reopen(batch, promised.Served.Block(), mayChange, prepare)
+	if promised.Served = 0; err == nil {
+		err = errors.Join(save(batch, keyOf(promiseKey, group[:]), promised, nil), batch.Commit(pebble.Sync))
+	}
+	return j.blame(err)
+}
+
+// reopen has a batch forget some results from a block on. If there are any, it calls prepare with the first block that has them, so
+// that the node stops serving them before they are forgotten.
+func (j *Journal) reopen(batch *pebble.Batch, from uint64, isForgotten func(ServedGroup) bool, prepare func(first uint64) error) error {
+	var first uint64
+	err := eachKey(j.db, keyOf(servedBlockKey), keyOf(servedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
 		var entry ServedBlock
 		err := rlp.DecodeBytes(value, &entry)
 		for i, each := range entry.Groups {
 			if isForgotten(each) {
 				entry.Groups[i] = ServedGroup{Group: each.Group, IsOpen: true}
-				Save(batch, at, entry, nil)
+				save(batch, at, entry, nil)
 				first = cmp.Or(first, binary.BigEndian.Uint64(at[1:]))
 			}
 		}
 		return true, err
 	})
-	return first, err
+	if first == 0 || err != nil {
+		return err
+	}
+	return prepare(first)
 }
 
 // FirstWaits returns the first block of a range in which each group waits, or has waited until after the range.
 func (j *Journal) FirstWaits(from, to uint64) (map[common.Hash]uint64, error) {
 	firsts := map[common.Hash]uint64{}
-	err := Each(j.Db, Key(ServedBlockKey), Key(ServedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
+	err := eachKey(j.db, keyOf(servedBlockKey), keyOf(servedBlockKey, wire.Number(from)), func(at, value []byte) (bool, error) {
 		var entry ServedBlock
 		block, err := binary.BigEndian.Uint64(at[1:]), rlp.DecodeBytes(value, &entry)
 		for _, each := range entry.Groups {
@@ -192,19 +190,65 @@ func (j *Journal) FirstWaits(from, to uint64) (map[common.Hash]uint64, error) {
 		}
 		return block < to, err
 	})
-	return firsts, j.Blame(err)
+	return firsts, j.blame(err)
 }
 
 // HasServed reports whether the journal has the result of a group's step.
 func (j *Journal) HasServed(group common.Hash, at wire.Position) (bool, error) {
-	var entry ServedBlock
-	_, err := j.Load(Key(ServedBlockKey, wire.Number(at.Block())), &entry)
+	entry, err := j.Entry(at.Block())
 	isStep := func(r ServedResult) bool {
 		return r.Index < ServedArrival && wire.PositionOf(at.Block(), int(r.Index)) == at
 	}
 	return slices.ContainsFunc(entry.Groups, func(each ServedGroup) bool {
 		return each.Group == group && (!each.IsOpen || slices.ContainsFunc(each.Results, isStep))
-	}), j.Blame(err)
+	}), err
+}
+
+// Promise returns this node's promise in a group, or the zero value.
+func (j *Journal) Promise(group common.Hash) (Promise, error) {
+	promised, err := loaded[Promise](j.db, keyOf(promiseKey, group[:]))
+	return promised, j.blame(err)
+}
+
+func (j *Journal) SavePromise(group common.Hash, promised Promise) error {
+	return j.blame(save(j.db, keyOf(promiseKey, group[:]), promised, pebble.Sync))
+}
+
+// RestoredAt returns the last block that the chain has kept in its latest restore, or 0.
+func (j *Journal) RestoredAt() (uint64, error) {
+	last, err := loaded[uint64](j.db, keyOf(restoredKey))
+	return last, j.blame(err)
+}
+
+func (j *Journal) SaveRestoredAt(last uint64) error {
+	return j.blame(save(j.db, keyOf(restoredKey), last, pebble.Sync))
+}
+
+// NoteUntagged sets HadUntagged for good.
+func (j *Journal) NoteUntagged() error {
+	err := save(j.db, keyOf(hadUntaggedKey), true, pebble.Sync)
+	j.HadUntagged.Store(err == nil)
+	return j.blame(err)
+}
+
+// TakeOnlyTags stores the end of the payloads without tags, and the markers that have counted until now.
+func (j *Journal) TakeOnlyTags(state *Store, head uint64) error {
+	err := state.RecordsBackFrom(head, func(_ uint64, found *StoredBlock) (more bool, err error) {
+		for _, receipt := range found.Receipts {
+			if receipt.Group == (common.Hash{}) {
+				err = errors.Join(err, j.db.Set(keyOf(hasRunKey, receipt.Transaction[:]), []byte{1}, pebble.NoSync))
+			}
+		}
+		for _, step := range found.Waiting {
+			err = errors.Join(err, j.db.Set(keyOf(hasRunKey, step.Transaction[:]), []byte{1}, pebble.NoSync))
+		}
+		return true, j.blame(err)
+	})
+	if err == nil {
+		err = j.blame(save(j.db, keyOf(tagsOnlyKey), true, pebble.Sync))
+	}
+	j.IsTagsOnly.Store(err == nil)
+	return err
 }
 
 // TakesUntagged reports whether the payload of a marker without a tag may run.
@@ -212,6 +256,6 @@ func (j *Journal) TakesUntagged(marker common.Hash) (bool, error) {
 	if !j.IsTagsOnly.Load() {
 		return true, nil
 	}
-	found, err := Read(j.Db, Key(HasRunKey, marker[:]))
-	return found != nil, j.Blame(err)
+	found, err := read(j.db, keyOf(hasRunKey, marker[:]))
+	return found != nil, j.blame(err)
 }

@@ -2,10 +2,10 @@ package statedb
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
@@ -28,25 +28,21 @@ func indexLogs(batch *pebble.Batch, block uint64, receipts []*wire.Receipt) {
 		}
 	}
 	for term := range terms {
-		batch.Set(Key(LogKey, term[:], wire.Number(block)), nil, nil)
+		batch.Set(keyOf(logKey, term[:], wire.Number(block)), nil, nil)
 	}
-	Save(batch, Key(IndexedKey), block, nil)
+	save(batch, keyOf(indexedKey), block, nil)
 }
 
 // CompleteLogIndex adds the blocks that a release without the index has run.
 func (s *Store) CompleteLogIndex() error {
 	var last uint64
-	if _, err := s.Load(Key(IndexedKey), &last); err != nil {
+	if _, err := load(s.db, keyOf(indexedKey), &last); err != nil {
 		return err
 	}
-	batch := s.Db.NewBatch()
+	batch := s.db.NewBatch()
 	defer batch.Close()
-	err := Each(s.Db, Key(BlockKey), Key(BlockKey, wire.Number(last+1)), func(at, value []byte) (bool, error) {
-		var found StoredBlock
-		if err := rlp.DecodeBytes(value, &found); err != nil {
-			return false, err
-		}
-		if indexLogs(batch, binary.BigEndian.Uint64(at[1:]), found.Receipts); batch.Len() < indexBatchSize {
+	err := s.RecordsFrom(last+1, func(block uint64, found *StoredBlock) (bool, error) {
+		if indexLogs(batch, block, found.Receipts); batch.Len() < indexBatchSize {
 			return true, nil
 		}
 		defer batch.Reset()
@@ -56,4 +52,34 @@ func (s *Store) CompleteLogIndex() error {
 		return err
 	}
 	return batch.Commit(pebble.NoSync)
+}
+
+// BlocksWithLogs returns the blocks of a range that may have logs for a query, in order.
+func (c committed) BlocksWithLogs(from, to uint64, addresses []common.Address, topics [][]common.Hash) (blocks []uint64, err error) {
+	var prefixes [][]byte
+	for _, address := range addresses {
+		prefixes = append(prefixes, keyOf(logKey, common.LeftPadBytes(address[:], common.HashLength)))
+	}
+	if len(addresses) == 0 && len(topics) > 0 {
+		for _, topic := range topics[0] {
+			prefixes = append(prefixes, keyOf(logKey, topic[:]))
+		}
+	}
+	if prefixes == nil {
+		prefixes = [][]byte{keyOf(relevantKey)}
+	}
+	for _, prefix := range prefixes {
+		err := eachKey(c.from, prefix, slices.Concat(prefix, wire.Number(from)), func(at, _ []byte) (bool, error) {
+			block := binary.BigEndian.Uint64(at[len(prefix):])
+			if block <= to {
+				blocks = append(blocks, block)
+			}
+			return block < to, nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	slices.Sort(blocks)
+	return slices.Compact(blocks), nil
 }

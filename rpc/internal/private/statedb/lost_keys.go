@@ -16,17 +16,17 @@ type KeyLoss struct {
 
 // SaveKeyLoss stores the loss that the retirement at a position shows.
 func (s *Store) SaveKeyLoss(at wire.Position, loss KeyLoss) error {
-	return Save(s.Db, Key(KeyLossKey, at.Bytes()), loss, pebble.Sync)
+	return save(s.db, keyOf(keyLossKey, at.Bytes()), loss, pebble.Sync)
 }
 
-// ForgetKeyLosses deletes the losses whose retirements come after a block.
-func (s *Store) ForgetKeyLosses(after uint64) error {
-	return s.Db.DeleteRange(Key(KeyLossKey, wire.PositionOf(after+1, 0).Bytes()), UpperBound(Key(KeyLossKey)), pebble.Sync)
+// forgetKeyLosses deletes the losses whose retirements come after a block.
+func (s *Store) forgetKeyLosses(after uint64) error {
+	return s.db.DeleteRange(keyOf(keyLossKey, wire.PositionOf(after+1, 0).Bytes()), upperBound(keyOf(keyLossKey)), pebble.Sync)
 }
 
 // KeyLosses returns the stored losses in order. Several rotations that one restore has undone are one loss.
 func (s *Store) KeyLosses() (all []KeyLoss, err error) {
-	err = Each(s.Db, Key(KeyLossKey), nil, func(_, value []byte) (bool, error) {
+	err = eachKey(s.db, keyOf(keyLossKey), nil, func(_, value []byte) (bool, error) {
 		var loss KeyLoss
 		err := rlp.DecodeBytes(value, &loss)
 		if last := len(all) - 1; last >= 0 && wire.IsSubset(loss.Kept, all[last].Kept) {
@@ -64,3 +64,15 @@ func (r *Registry) EndOf(loss KeyLoss) (renewed, returned uint64, ok bool) {
 	}
 	return renewed, max(renewed, returned), true
 }
+
+// OutdatedKeys returns the keys that the node had when it last saw a retirement with one that it lacked, if it has.
+func (s *Store) OutdatedKeys() (keys []string, isNoted bool, err error) {
+	isNoted, err = load(s.db, keyOf(outdatedKey), &keys)
+	return keys, isNoted, err
+}
+
+func (s *Store) SaveOutdatedKeys(keys []string) error {
+	return save(s.db, keyOf(outdatedKey), keys, pebble.Sync)
+}
+
+func (s *Store) ForgetOutdatedKeys() error { return s.db.Delete(keyOf(outdatedKey), pebble.Sync) }

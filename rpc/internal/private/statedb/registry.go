@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/rlp"
 
@@ -53,12 +52,12 @@ type DecidedChange struct {
 }
 
 // Load reads the decisions from the store.
-func (r *Registry) Load(db pebble.Reader) error {
+func (r *Registry) Load(s *Store) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.last, r.keys, r.notices, r.renewed, r.retired, r.answers = 0, nil, nil, nil, map[string]uint64{}, map[common.Hash]*wire.Decided{}
 	r.groups, r.changes, r.steps = map[common.Hash]*openedGroup{}, map[common.Hash]*DecidedChange{}, map[uint64][]*wire.Decided{}
-	return Each(db, Key(DecisionKey), nil, func(_, value []byte) (bool, error) {
+	return eachKey(s.db, keyOf(decisionKey), nil, func(_, value []byte) (bool, error) {
 		d := new(wire.Decided)
 		err := rlp.DecodeBytes(value, d)
 		if d = r.trusted(d); err == nil && r.admits(d) { // version 4 has stored more

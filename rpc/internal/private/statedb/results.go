@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -33,8 +32,8 @@ func firstTaggedLog(transaction uint) uint { return 2*FirstLog + transaction<<16
 
 func (s *State) StorageRoot(a common.Address) (common.Hash, error) {
 	leaves := map[common.Hash][]byte{}
-	err := EachAt(s.From, Key(SlotKey, a[:]), s.Block, func(key, value []byte) (err error) {
-		if _, slot := ContractOf(key); len(value) > 0 {
+	err := eachAt(s.from, keyOf(slotKey, a[:]), s.Block, func(key, value []byte) (err error) {
+		if _, slot := contractOf(key); len(value) > 0 {
 			leaves[crypto.Keccak256Hash(slot)], err = rlp.EncodeToBytes(value)
 		}
 		return err
@@ -44,15 +43,6 @@ func (s *State) StorageRoot(a common.Address) (common.Hash, error) {
 		err = errors.Join(err, storage.Update(path[:], leaves[path]))
 	}
 	return storage.Hash(), err
-}
-
-// FirstBlockOf returns the block in which this node got a contract.
-func FirstBlockOf(from pebble.Reader, a common.Address) (first uint64, err error) {
-	err = Each(from, Key(AccountKey, a[:]), nil, func(versioned, _ []byte) (bool, error) {
-		_, first = versionOf(versioned) // the oldest comes last
-		return true, nil
-	})
-	return first, err
 }
 
 // Creation returns the hash of the block's transaction that created a contract directly, or nil.

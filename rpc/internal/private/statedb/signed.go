@@ -39,7 +39,7 @@ func (r *Results) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) 
 		} else if refusal := CheckNonce(g.FirstNonce(chainID), nonce); refusal != nil {
 			return refusal, nil
 		}
-		s.Changes[string(g.NonceKey(sender))] = wire.Number(next + 1)
+		s.changes[string(g.nonceKey(sender))] = wire.Number(next + 1)
 	}
 	t.From, t.Nonce = sender, nonce
 	if hasLost, err := s.registry.HasLost(s, g); hasLost || err != nil {
@@ -47,16 +47,16 @@ func (r *Results) AdmitSigned(t *Placed, chainID *big.Int) (refusal, err error) 
 	}
 	// A hash keeps its first receipt, even if a cheat has got another group the same chain id, and repeats the transaction there. But
 	// a late payload can change what has run before a group was final, so such an entry has a leading zero, and gives way to a final one.
-	alias := Key(AliasKey, crypto.Keccak256(t.Signed))
-	first, err := s.Read(alias)
+	alias := keyOf(aliasKey, crypto.Keccak256(t.Signed))
+	first, err := s.read(alias)
 	if s.registry.Standing(g.Parties).IsFinalAfter(s.Block) && len(first) != common.HashLength {
-		s.Changes[string(alias)] = t.Marker.Bytes()
+		s.changes[string(alias)] = t.Marker.Bytes()
 	} else if len(first) == 0 {
-		s.Changes[string(alias)] = append([]byte{0}, t.Marker[:]...)
+		s.changes[string(alias)] = append([]byte{0}, t.Marker[:]...)
 	}
 	return nil, err
 }
 
 func (s *State) SetAlias(alias, hash common.Hash) {
-	s.Changes[string(Key(AliasKey, alias[:]))] = hash[:]
+	s.changes[string(keyOf(aliasKey, alias[:]))] = hash[:]
 }

@@ -67,8 +67,8 @@ type ReceivedSnapshot struct {
 // Drop takes a contract out.
 func (r *ReceivedSnapshot) Drop(contract common.Address) {
 	r.Takeover.Contracts = slices.DeleteFunc(slices.Clone(r.Takeover.Contracts), func(a common.Address) bool { return a == contract })
-	maps.DeleteFunc(r.Contracts.Changes, func(key string, _ []byte) bool {
-		owner, _ := ContractOf([]byte(key))
+	maps.DeleteFunc(r.Contracts.changes, func(key string, _ []byte) bool {
+		owner, _ := contractOf([]byte(key))
 		return owner == contract
 	})
 }
@@ -88,7 +88,7 @@ func ReceiveSnapshot(
 		return nil, nil, errWrongSnapshot
 	}
 	t := &Takeover{Handover: *cmp.Or(h, s.Staying(m.Parties)), Identity: manager.LastIdentity()}
-	received := NewState(nil, 0)
+	received := EmptyState()
 	for _, name := range s.Parts {
 		if text, missing, err = ReadAttachment(ctx, manager, m.Parties, name, mayRead); missing != nil || err != nil {
 			return nil, missing, err

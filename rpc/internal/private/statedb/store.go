@@ -1,19 +1,15 @@
 package statedb
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"os"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/rlp"
 
 	"quorumkit.invalid/rpc/internal/cryptfs"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -32,10 +28,10 @@ type storeHeader struct {
 	Genesis common.Hash
 }
 
-// ContractKinds are the kinds of keys that make up a contract's state, and so its digest.
-var ContractKinds = []byte{AccountKey, SlotKey, ChildKey}
+// contractKinds are the kinds of keys that make up a contract's state, and so its digest.
+var contractKinds = []byte{accountKey, slotKey, childKey}
 
-func IsContractKey(key []byte) bool { return slices.Contains(ContractKinds, key[0]) }
+func isContractKey(key []byte) bool { return slices.Contains(contractKinds, key[0]) }
 
 // Account is a private contract.
 type Account struct {
@@ -59,7 +55,7 @@ type StoredBlock struct {
 type Head struct {
 	Number  uint64
 	Hash    common.Hash // zero if unknown
-	Scanned uint64      // up to this block, RelevantKey lists all blocks with payloads for this node
+	Scanned uint64      // up to this block, relevantKey lists all blocks with payloads for this node
 }
 
 // IsBefore reports whether a block can follow the head.
@@ -67,8 +63,10 @@ func (h Head) IsBefore(b *Fetched) bool {
 	return b.Number() != h.Number+1 || h.Hash == common.Hash{} || h.Hash == b.Header.ParentHash
 }
 
+// A Store has a node's private state. Other packages ask it for facts, and never see a key or the database.
 type Store struct {
-	Db   *pebble.DB
+	committed
+	db   *pebble.DB
 	Path string
 }
 
@@ -110,7 +108,7 @@ func OpenStore(directory string, secret []byte, cacheSize int64) (*Store, error)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", directory, err)
 	}
-	return &Store{db, directory}, nil
+	return &Store{committed{db}, db, directory}, nil
 }
 
 // CheckManifest refuses a store that has lost the marker of its manifest. Pebble would take it for a new one, drop its
@@ -142,11 +140,11 @@ func (q quiet) Fatalf(format string, values ...any) {
 // Bind ties a new store to a chain, and checks the chain and format of an existing store.
 func (s *Store) Bind(genesis common.Hash) error {
 	var found storeHeader
-	switch known, err := s.Load(Key(FormatKey), &found); {
+	switch known, err := load(s.db, keyOf(formatKey), &found); {
 	case err != nil:
 		return err
 	case !known:
-		return Save(s.Db, Key(FormatKey), storeHeader{storeFormat, genesis}, pebble.Sync)
+		return save(s.db, keyOf(formatKey), storeHeader{storeFormat, genesis}, pebble.Sync)
 	case found.Version > formatWithDecisions:
 		return fmt.Errorf("the private state has format %d, and this release reads %d", found.Version, formatWithDecisions)
 	case found.Genesis != genesis:
@@ -155,174 +153,16 @@ func (s *Store) Bind(genesis common.Hash) error {
 	return nil
 }
 
-func (s *Store) Close() error { return s.Db.Close() }
+func (s *Store) Close() error { return s.db.Close() }
 
-// Cursor returns the cursor of the arrivals, or nil in a new store.
-func (s *Store) Cursor() (*uint64, error) {
-	var cursor uint64
-	if known, err := s.Load(Key(ArrivalKey), &cursor); err != nil || !known {
-		return nil, err
-	}
-	return &cursor, nil
-}
+// Sync returns when all earlier writes are on the disk.
+func (s *Store) Sync() error { return s.db.LogData(nil, pebble.Sync) }
 
-// Versioned returns the key of a value that a block wrote. Newer versions sort first.
-func Versioned(key []byte, block uint64) []byte {
-	return binary.BigEndian.AppendUint64(slices.Clip(key), math.MaxUint64-block)
-}
+// StateAt returns the state after a block. It sees later writes, so the caller must keep that block from being undone.
+func (s *Store) StateAt(block uint64) *State { return newState(s.db, block) }
 
-// versionOf splits a key with a version.
-func versionOf(key []byte) ([]byte, uint64) {
-	end := len(key) - 8
-	return key[:end], math.MaxUint64 - binary.BigEndian.Uint64(key[end:])
-}
-
-// UpperBound returns the first key after all keys with the given prefix.
-func UpperBound(key []byte) []byte {
-	end := slices.Clone(key)
-	for i := len(end) - 1; i >= 0; i-- {
-		if end[i]++; end[i] != 0 {
-			return end[:i+1]
-		}
-	}
-	return nil
-}
-
-// ReadAt returns a versioned value as it was after a block, or nil.
-func ReadAt(from pebble.Reader, key []byte, block uint64) ([]byte, error) {
-	value, _, err := VersionAt(from, key, block)
-	return value, err
-}
-
-// VersionAt is like ReadAt, and also returns the block that wrote the value.
-func VersionAt(from pebble.Reader, key []byte, block uint64) (value []byte, writer uint64, err error) {
-	found, err := from.NewIter(&pebble.IterOptions{LowerBound: Versioned(key, block), UpperBound: UpperBound(key)})
-	if err != nil {
-		return nil, 0, err
-	}
-	if found.First() {
-		value = bytes.Clone(found.Value())
-		_, writer = versionOf(found.Key())
-	}
-	return value, writer, found.Close() // Close also returns errors of the iteration
-}
-
-// Read returns a value without versions, or nil.
-func Read(from pebble.Reader, key []byte) ([]byte, error) {
-	value, closer, err := from.Get(key)
-	if errors.Is(err, pebble.ErrNotFound) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-	return bytes.Clone(value), closer.Close()
-}
-
-// Load decodes a value, if it exists.
-func (s *Store) Load(key []byte, into any) (bool, error) { return Load(s.Db, key, into) }
-
-func Load(from pebble.Reader, key []byte, into any) (bool, error) {
-	value, err := Read(from, key)
-	if err != nil || value == nil {
-		return false, err
-	}
-	return true, rlp.DecodeBytes(value, into)
-}
-
-func Save(to pebble.Writer, key []byte, value any, options *pebble.WriteOptions) error {
-	encoded, err := rlp.EncodeToBytes(value)
-	if err != nil {
-		return err
-	}
-	return to.Set(key, encoded, options)
-}
-
-// Each visits all keys that start with prefix, in order, until visit returns false. It starts at from, unless that is nil.
-func Each(in pebble.Reader, prefix, from []byte, visit func(key, value []byte) (bool, error)) error {
-	if from == nil {
-		from = prefix
-	}
-	found, err := in.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: UpperBound(prefix)})
-	if err != nil {
-		return err
-	}
-	for valid := found.First(); valid; valid = found.Next() {
-		value, err := found.ValueAndErr()
-		more := false
-		if err == nil {
-			more, err = visit(found.Key(), value)
-		}
-		if err != nil {
-			return errors.Join(err, found.Close())
-		}
-		if !more {
-			break
-		}
-	}
-	return found.Close()
-}
-
-// EachBackward visits the keys from one to before another, the last first, until visit returns false.
-func EachBackward(in pebble.Reader, from, before []byte, visit func(key, value []byte) (bool, error)) error {
-	found, err := in.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: before})
-	if err != nil {
-		return err
-	}
-	for valid, more := found.Last(), true; valid && more && err == nil; valid = found.Prev() {
-		var value []byte
-		if value, err = found.ValueAndErr(); err == nil {
-			more, err = visit(found.Key(), value)
-		}
-	}
-	return errors.Join(err, found.Close())
-}
-
-// EachAt visits all versioned values whose keys start with prefix, as they were after a block.
-func EachAt(in pebble.Reader, prefix []byte, block uint64, visit func(key, value []byte) error) error {
-	found, err := in.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: UpperBound(prefix)})
-	if err != nil {
-		return err
-	}
-	// A key can have a version for every block, so the iterator seeks past them.
-	for valid := found.First(); valid && err == nil; {
-		which, at := versionOf(bytes.Clone(found.Key()))
-		if at > block {
-			valid = found.SeekGE(Versioned(which, block))
-			continue
-		}
-		var value []byte
-		if value, err = found.ValueAndErr(); err == nil {
-			err = visit(which, value)
-		}
-		if valid = found.Next(); valid && bytes.HasPrefix(found.Key(), which) {
-			valid = found.SeekGE(UpperBound(which))
-		}
-	}
-	return errors.Join(err, found.Close())
-}
-
-// SaveDecision stores a decision. Earlier releases would ignore it and serve wrong results, so the store gets a newer format.
-func (s *Store) SaveDecision(d *wire.Decided) error {
-	var format storeHeader
-	if _, err := s.Load(Key(FormatKey), &format); err != nil {
-		return err
-	}
-	format.Version = formatWithDecisions
-	batch := s.Db.NewBatch()
-	defer batch.Close()
-	if d.Content().Opens() {
-		Save(batch, Key(PartiesKey, wire.PartiesHash(d.Motion.Parties).Bytes()), d.Motion.Parties, nil)
-	}
-	return errors.Join(Save(batch, Key(FormatKey), format, nil), Save(batch, Key(DecisionKey, d.At.Bytes()), d, nil), batch.Commit(pebble.Sync))
-}
-
-// HasAny reports whether the store has a key of one of these kinds.
-func (s *Store) HasAny(kinds ...byte) (hasAny bool, err error) {
-	for _, kind := range kinds {
-		err = errors.Join(err, Each(s.Db, Key(kind), nil, func(_, _ []byte) (bool, error) {
-			hasAny = true
-			return false, nil
-		}))
-	}
-	return hasAny, err
+// FrozenAt is like StateAt, but sees no later write. It is valid until done is called.
+func (s *Store) FrozenAt(block uint64) (_ *State, done func() error) {
+	snapshot := s.db.NewSnapshot()
+	return newState(snapshot, block), snapshot.Close
 }

@@ -43,14 +43,14 @@ func (t *Takeover) addPayload(received *State, payload []byte) bool {
 func (s *State) AddPart(part *StatePart, parties common.Hash) {
 	if part.Nonce != 0 {
 		hash := crypto.Keccak256Hash(part.Code)
-		s.Codes[hash] = part.Code
+		s.codes[hash] = part.Code
 		s.SetAccount(part.Contract, Account{Nonce: part.Nonce, Code: hash, Parties: parties, Mandatory: part.Mandatory})
 	}
 	for _, slot := range part.Slots {
-		s.Changes[string(Key(SlotKey, part.Contract[:], slot.Slot[:]))] = slot.Value
+		s.changes[string(keyOf(slotKey, part.Contract[:], slot.Slot[:]))] = slot.Value
 	}
 	for _, id := range part.Children {
-		s.SetFlag(KeyOfChild(part.Contract, id), true)
+		s.setFlag(keyOfChild(part.Contract, id), true)
 	}
 }
 
@@ -58,13 +58,13 @@ func (s *State) AddPart(part *StatePart, parties common.Hash) {
 func (t *Takeover) DigestOf(received *State) common.Hash {
 	sums := map[common.Address]*Sum{}
 	for _, contract := range t.Contracts {
-		if received.Changes[string(Key(AccountKey, contract[:]))] == nil {
+		if received.changes[string(keyOf(accountKey, contract[:]))] == nil {
 			return common.Hash{}
 		}
 		sums[contract] = new(Sum)
 	}
-	for key, value := range received.Changes {
-		contract, part := ContractOf([]byte(key))
+	for key, value := range received.changes {
+		contract, part := contractOf([]byte(key))
 		sums[contract].Replace(part, nil, value)
 	}
 	return t.combineSums(sums, t.receivedNonces)
@@ -87,25 +87,25 @@ func (t *Takeover) Adopt(state, received *State) error {
 // ReplaceContracts replaces whatever the state has of the contracts, as it does on a node that was a party before.
 func (t *Takeover) ReplaceContracts(state, received *State) error {
 	err := state.Erase(t.Contracts...)
-	maps.Copy(state.Changes, received.Changes)
-	maps.Copy(state.Codes, received.Codes)
+	maps.Copy(state.changes, received.changes)
+	maps.Copy(state.codes, received.codes)
 	maps.Copy(state.groups, received.groups)
 	return err
 }
 
 // Erase removes contracts, which must be sorted.
 func (s *State) Erase(contracts ...common.Address) error {
-	for changed := range s.Changes {
-		contract, _ := ContractOf([]byte(changed))
-		if _, isNamed := slices.BinarySearchFunc(contracts, contract, common.Address.Cmp); isNamed && IsContractKey([]byte(changed)) {
-			delete(s.Changes, changed)
+	for changed := range s.changes {
+		contract, _ := contractOf([]byte(changed))
+		if _, isNamed := slices.BinarySearchFunc(contracts, contract, common.Address.Cmp); isNamed && isContractKey([]byte(changed)) {
+			delete(s.changes, changed)
 		}
 	}
 	for _, contract := range contracts {
-		for _, kind := range ContractKinds {
-			err := EachAt(s.From, Key(kind, contract[:]), s.Block, func(key, value []byte) error {
+		for _, kind := range contractKinds {
+			err := eachAt(s.from, keyOf(kind, contract[:]), s.Block, func(key, value []byte) error {
 				if len(value) > 0 {
-					s.Changes[string(key)] = nil
+					s.changes[string(key)] = nil
 				}
 				return nil
 			})
@@ -113,8 +113,8 @@ func (s *State) Erase(contracts ...common.Address) error {
 				return err
 			}
 		}
-		s.SetFlag(Key(LeftKey, contract[:]), false)
-		s.SetFlag(Key(OnTrustKey, contract[:]), false)
+		s.setFlag(keyOf(leftKey, contract[:]), false)
+		s.setFlag(keyOf(onTrustKey, contract[:]), false)
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func (r *Registry) claimsOf(s *State, chainID uint64, groups []common.Hash) ([]T
 	tenure := func(g Lineage, after uint64) Tenure {
 		return Tenure{g.Parties, after, cmp.Or(until[g.Parties], s.Block), until[g.Parties] == 0, r.wasLeftBehind(g, after)}
 	}
-	err := Each(s.From, Key(OriginKey), nil, func(versioned, value []byte) (bool, error) { // each group's latest first
+	err := eachKey(s.from, keyOf(originKey), nil, func(versioned, value []byte) (bool, error) { // each group's latest first
 		key, block := versionOf(versioned)
 		if holder := common.Hash(key[1:]); block <= s.Block {
 			if g := (Lineage{holder, common.BytesToHash(value)}); r.chainIDOf(g.Origin) == chainID {
@@ -97,7 +97,7 @@ func (r *Registry) MayBring(change Waiting, origin common.Hash) bool {
 // MayTakeChainID reports whether a change that waits takes the chain id that a group has after a state, if it runs. This node has then
 // signed the group's opening, its checkpoint or its move without knowing of that change, and the id belongs to neither until that has ended.
 func (r *Registry) MayTakeChainID(s *State, change Waiting, group common.Hash) (bool, error) {
-	origin, since, err := VersionAt(s.From, Key(OriginKey, group[:]), s.Block)
+	origin, since, err := versionAt(s.from, keyOf(originKey, group[:]), s.Block)
 	g, standing, block := Lineage{group, cmp.Or(common.BytesToHash(origin), group)}, r.Standing(group), change.At.Block()
 	isUnseen := g.Origin == group && standing.wasOpeningIn(block) ||
 		max(block, since) <= standing.FinalAt && !standing.NeedsTagsIn(1) || // any change with tags outranks an id from before a checkpoint

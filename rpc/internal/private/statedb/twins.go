@@ -15,7 +15,7 @@ import (
 // may be of any origin that it has had, or that a change which waits too has left to it.
 func (r *Registry) MayBeTwin(s *State, own Lineage, held common.Hash) (bool, error) {
 	origins := []common.Hash{held}
-	err := Each(s.From, Key(OriginKey, held[:]), nil, func(versioned, origin []byte) (bool, error) {
+	err := eachKey(s.from, keyOf(originKey, held[:]), nil, func(versioned, origin []byte) (bool, error) {
 		if _, block := versionOf(versioned); block <= s.Block {
 			origins = append(origins, common.BytesToHash(origin))
 		}
@@ -41,12 +41,12 @@ func (s *State) NoteTaken(t *Placed, a common.Address) error {
 	}
 	parties, partiesErr := s.Parties(found.Parties)
 	if !wire.IsSubset(t.Parties, parties) {
-		s.SetFlag(Key(ClashKey, t.Marker[:]), true)
+		s.setFlag(keyOf(clashKey, t.Marker[:]), true)
 	}
 	return errors.Join(err, partiesErr)
 }
 
 // HasClash reports whether NoteTaken has stored a clash for one of the block's transactions.
 func (r *StoredBlock) HasClash(marker common.Hash) bool {
-	return r.HasChanged(string(Key(ClashKey, marker[:])))
+	return r.hasChanged(string(keyOf(clashKey, marker[:])))
 }

@@ -61,7 +61,7 @@ func (t *Takeover) ApplyExtension(ctx context.Context, found *Results) error {
 // that they were no members, so without this one dishonest party could take a contract away from all the others.
 func (s *State) object(p *wire.Proposal, address common.Address) error {
 	for _, a := range p.Contracts {
-		left, err := s.Read(Key(LeftKey, a[:]))
+		left, err := s.read(keyOf(leftKey, a[:]))
 		if err != nil {
 			return err
 		}
@@ -81,7 +81,7 @@ func (s *State) object(p *wire.Proposal, address common.Address) error {
 		contract.SetMandatory(mandatory)
 		contract.Parties = s.AddGroup(p.Before)
 		s.SetAccount(a, *contract)
-		s.SetFlag(Key(LeftKey, a[:]), false)
+		s.setFlag(keyOf(leftKey, a[:]), false)
 		s.SetEffect(p, address, Void)
 		if p.MovesGroup() {
 			s.setGroup(GroupBefore(p))

@@ -10,7 +10,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
-func ChildIDOf(child common.Address) wire.ChildID {
+func childIDOf(child common.Address) wire.ChildID {
 	return wire.ChildID(crypto.Keccak256(child[:])[:20])
 }
 
@@ -21,27 +21,26 @@ func (s *State) UnrecordedChildren(factory common.Address, stays func(common.Add
 	if contract, err := s.Account(factory); err != nil || contract == nil || contract.Nonce <= 1 {
 		return nil, err
 	}
-	err = Each(s.From, Key(AccountKey, factory[:]), nil, func(versioned, value []byte) (bool, error) {
+	err = eachKey(s.from, keyOf(accountKey, factory[:]), nil, func(versioned, value []byte) (bool, error) {
 		_, block := versionOf(versioned)
 		var then Account
-		var ran StoredBlock
-		_, err := Load(s.From, Key(BlockKey, wire.Number(block)), &ran)
+		ran, err := s.ResultsOf(block)
 		if err := errors.Join(err, rlp.DecodeBytes(value, &then)); err != nil {
 			return false, err
 		}
-		before, after := NewState(s.From, block-1), NewState(s.From, block)
+		before, after := s.At(block-1), s.At(block)
 		for _, address := range ran.accountsWithoutCreator() {
 			if stays(address) {
 				continue
 			}
 			old, oldErr := before.Account(address)
 			made, madeErr := after.Account(address)
-			recorded, recordErr := s.Has(KeyOfChild(factory, ChildIDOf(address)))
+			recorded, recordErr := s.IsChild(factory, address)
 			if err := errors.Join(oldErr, madeErr, recordErr); err != nil {
 				return false, err
 			}
 			if old == nil && made.Parties == then.Parties && !recorded {
-				children = append(children, wire.Child{Factory: factory, ID: ChildIDOf(address)})
+				children = append(children, wire.Child{Factory: factory, ID: childIDOf(address)})
 			}
 		}
 		return true, nil
@@ -54,16 +53,16 @@ func (r *StoredBlock) accountsWithoutCreator() (accounts []common.Address) {
 	known := map[wire.ChildID]bool{}
 	for _, receipt := range r.Receipts {
 		if receipt.Contract != nil {
-			known[ChildIDOf(*receipt.Contract)] = true
+			known[childIDOf(*receipt.Contract)] = true
 		}
 	}
 	for _, changed := range r.Changed {
-		if _, id := ContractOf(changed); changed[0] == ChildKey {
+		if _, id := contractOf(changed); changed[0] == childKey {
 			known[wire.ChildID(id)] = true
 		}
 	}
 	for _, changed := range r.Changed {
-		if address, _ := ContractOf(changed); changed[0] == AccountKey && !known[ChildIDOf(address)] {
+		if address, _ := contractOf(changed); changed[0] == accountKey && !known[childIDOf(address)] {
 			accounts = append(accounts, address)
 		}
 	}
@@ -73,11 +72,11 @@ func (r *StoredBlock) accountsWithoutCreator() (accounts []common.Address) {
 // MayBeOldChild reports whether a factory may have created a contract before its group's cutoff, when version 1 recorded no
 // children. The two then had the same parties at first. A forged handover can arrange that too, which finality-limits.md states as a limit.
 func (s *State) MayBeOldChild(a, factory common.Address, cutoff uint64) (bool, error) {
-	first, err := FirstBlockOf(s.From, a)
+	first, err := s.FirstBlockOf(a)
 	if err != nil || first > cutoff {
 		return false, err
 	}
-	then := NewState(s.From, first)
+	then := s.At(first)
 	child, childErr := then.Account(a)
 	parent, parentErr := then.Account(factory)
 	return child != nil && parent != nil && child.Parties == parent.Parties, errors.Join(childErr, parentErr)

@@ -108,7 +108,7 @@ func (t *Takeover) Run(ctx context.Context, state *State) (awaited [][]byte, err
 
 // receive reads the state that a witness has sent. It returns nil if a payload is missing or malformed.
 func (t *Takeover) receive(ctx context.Context, witness string, payloads uint64) (*State, error) {
-	received := NewState(nil, t.Block)
+	received := newState(nil, t.Block)
 	t.receivedNonces = nil
 	for number := range payloads {
 		name := tm.NameOf(witness, t.Label(number+1))

@@ -19,32 +19,31 @@ type MarkerList struct {
 }
 
 func (s *Store) SaveList(list *MarkerList) error {
-	batch := s.Db.NewBatch()
+	batch := s.db.NewBatch()
 	defer batch.Close()
 	for _, at := range list.Markers {
-		batch.Set(Key(ListedKey, at.Bytes()), list.Group[:], nil)
-		batch.Set(Key(RelevantKey, wire.Number(at.Block())), nil, nil)
+		batch.Set(keyOf(listedKey, at.Bytes()), list.Group[:], nil)
+		batch.Set(keyOf(relevantKey, wire.Number(at.Block())), nil, nil)
 	}
-	batch.Set(Key(ListedKey, list.Group[:]), append(list.Group.Bytes(), list.Origin[:]...), nil)
+	batch.Set(keyOf(listedKey, list.Group[:]), append(list.Group.Bytes(), list.Origin[:]...), nil)
 	return batch.Commit(pebble.Sync)
 }
 
 func (s *Store) HasList(group common.Hash) (bool, error) {
-	value, err := Read(s.Db, Key(ListedKey, group[:]))
+	value, err := read(s.db, keyOf(listedKey, group[:]))
 	return value != nil, err
 }
 
 // ListedOrigin returns the origin that a group's checkpoint fixes. It is zero without the list, or if an earlier release has stored that.
 func (s *Store) ListedOrigin(group common.Hash) (common.Hash, error) {
-	value, err := Read(s.Db, Key(ListedKey, group[:]))
+	value, err := read(s.db, keyOf(listedKey, group[:]))
 	return common.BytesToHash(value[min(len(value), common.HashLength):]), err
 }
 
-// The store lists the markers without tags that have run, by group, as a checkpoint needs them. Undoing a block leaves its
-// entries, so readers check each against its receipt.
-
-func IndexUntagged(batch *pebble.Batch, group common.Hash, block uint64, receipt *wire.Receipt) {
-	batch.Set(Key(UntaggedKey, group[:], wire.PositionOf(block, int(receipt.Index)).Bytes()), receipt.Transaction[:], nil)
+// ListedGroup returns the group whose checkpoint lists the marker at a position, if any.
+func (c committed) ListedGroup(at wire.Position) (group common.Hash, isListed bool, _ error) {
+	value, err := read(c.from, keyOf(listedKey, at.Bytes()))
+	return common.BytesToHash(value), value != nil, err
 }
 
 // IsProtected reports whether an address has a contract that payloads without tags can no longer change in the block after a state.
@@ -65,14 +64,14 @@ func (r *Registry) IsProtected(state *State, a common.Address) (bool, error) {
 // wasLeftFinal reports whether this node has left a contract of a final group. Its copy names the remaining parties, and the node
 // never learns that those are a final group too.
 func (r *Registry) wasLeftFinal(state *State, a common.Address) (bool, error) {
-	if isLeft, err := state.Has(Key(LeftKey, a[:])); !isLeft || err != nil {
+	if isLeft, err := state.HasLeft(a); !isLeft || err != nil {
 		return false, err
 	}
-	left, block, err := VersionAt(state.From, Key(LeftKey, a[:]), state.Block)
+	left, block, err := versionAt(state.from, keyOf(leftKey, a[:]), state.Block)
 	if len(left) == 0 || err != nil { // a change without tags in this very block
 		return false, err
 	}
-	group, err := r.ProtectedGroupOf(NewState(state.From, block-1), a)
+	group, err := r.ProtectedGroupOf(state.At(block-1), a)
 	return group != common.Hash{}, err
 }
 

@@ -129,7 +129,7 @@ func (r *Results) propose(t *Placed, p *wire.Proposal, address common.Address) (
 func (s *State) openProposal(p *wire.Proposal, address common.Address, parties []string) {
 	code := p.Encode()
 	opened := Account{Code: crypto.Keccak256Hash(code), Parties: s.AddGroup(parties)}
-	s.Codes[opened.Code] = code
+	s.codes[opened.Code] = code
 	s.SetAccount(address, opened)
 }
 
@@ -149,13 +149,13 @@ func (s *State) Effect(p *wire.Proposal, address common.Address) (common.Hash, e
 	if !p.IsTagged {
 		return s.Slot(address, effectSlot)
 	}
-	value, err := s.Read(Key(EffectKey, p.ID(address).Bytes()))
+	value, err := s.read(keyOf(effectKey, p.ID(address).Bytes()))
 	return common.BytesToHash(value), err
 }
 
 func (s *State) SetEffect(p *wire.Proposal, address common.Address, effect common.Hash) {
 	if p.IsTagged {
-		s.Changes[string(Key(EffectKey, p.ID(address).Bytes()))] = effect[:]
+		s.changes[string(keyOf(effectKey, p.ID(address).Bytes()))] = effect[:]
 	} else {
 		s.SetSlot(address, effectSlot, effect)
 	}

@@ -83,17 +83,42 @@ func (w Waiting) MayReplace(parties []string) bool {
 
 // EachWaiting visits the steps of a group that wait, in order, until visit returns false.
 func (s *Store) EachWaiting(group common.Hash, visit func(Waiting) bool) error {
-	return Each(s.Db, Key(WaitingKey, group[:]), nil, func(_, value []byte) (bool, error) {
+	return eachKey(s.db, keyOf(waitingKey, group[:]), nil, func(_, value []byte) (bool, error) {
 		var w Waiting
 		err := rlp.DecodeBytes(value, &w)
 		return err == nil && visit(w), err
 	})
 }
 
+// WaitingAt returns the step of a group at a position, if that waits.
+func (s *Store) WaitingAt(group common.Hash, at wire.Position) (step Waiting, isWaiting bool, err error) {
+	isWaiting, err = load(s.db, keyOf(waitingKey, group[:], at.Bytes()), &step)
+	return step, isWaiting, err
+}
+
+// FirstWaiting returns the first waiting step of each group that has one. It reads none of their later steps.
+func (s *Store) FirstWaiting() (map[common.Hash]Waiting, error) {
+	firsts := map[common.Hash]Waiting{}
+	for last, hasMore := (common.Hash{}), true; hasMore; {
+		hasMore = false
+		err := eachKey(s.db, keyOf(waitingKey), upperBound(keyOf(waitingKey, last[:])), func(at, value []byte) (bool, error) {
+			var step Waiting
+			err := rlp.DecodeBytes(value, &step)
+			last, hasMore = common.Hash(at[1:]), true
+			firsts[last] = step
+			return false, err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return firsts, nil
+}
+
 func saveWaiting(batch *pebble.Batch, steps []Waiting) {
 	for _, w := range steps {
 		for _, group := range w.lists() {
-			Save(batch, Key(WaitingKey, group[:], w.At.Bytes()), w, nil)
+			save(batch, keyOf(waitingKey, group[:], w.At.Bytes()), w, nil)
 		}
 	}
 }
@@ -101,7 +126,7 @@ func saveWaiting(batch *pebble.Batch, steps []Waiting) {
 func deleteWaiting(batch *pebble.Batch, steps []Waiting) {
 	for _, w := range steps {
 		for _, group := range w.lists() {
-			batch.Delete(Key(WaitingKey, group[:], w.At.Bytes()), nil)
+			batch.Delete(keyOf(waitingKey, group[:], w.At.Bytes()), nil)
 		}
 	}
 }

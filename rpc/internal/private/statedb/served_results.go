@@ -1,4 +1,4 @@
-package ledger
+package statedb
 
 import (
 	"bytes"
@@ -10,22 +10,20 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
-
-	"quorumkit.invalid/rpc/internal/private/statedb"
 )
 
 // This file says what the guard keeps of a block: each receipt, the state with which a contract comes to a group, and the writes to
 // the others. Each counts by itself, as a change of parties can run long after the transactions of its block have been served.
 
-func fingerprintOf(values ...any) statedb.Fingerprint {
+func fingerprintOf(values ...any) Fingerprint {
 	text, _ := rlp.EncodeToBytes(values)
-	return statedb.Fingerprint(crypto.Keccak256(text))
+	return Fingerprint(crypto.Keccak256(text))
 }
 
-// finalResults returns the results that the final groups have in a block. See statedb.ServedBlock for isItemized.
-func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock, isItemized bool) (map[common.Hash]statedb.ServedGroup, error) {
-	results := map[common.Hash]statedb.ServedGroup{}
-	add := func(group common.Hash, result statedb.ServedResult) {
+// FinalResults returns the results that the final groups have in a block. See ServedBlock for isItemized.
+func (s *Store) FinalResults(groups *Registry, block uint64, found *StoredBlock, isItemized bool) (map[common.Hash]ServedGroup, error) {
+	results := map[common.Hash]ServedGroup{}
+	add := func(group common.Hash, result ServedResult) {
 		each := results[group]
 		each.Results = append(each.Results, result)
 		results[group] = each
@@ -36,7 +34,7 @@ func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock, isItemiz
 		if isItemized {
 			fields = append(fields, len(r.Signed) > 0) // it has used its signer's nonce
 		}
-		add(r.Group, statedb.ServedResult{Index: r.Index, Result: fingerprintOf(fields...)})
+		add(r.Group, ServedResult{Index: r.Index, Result: fingerprintOf(fields...)})
 	}
 	for _, step := range found.Waiting {
 		for _, group := range step.Concerned() {
@@ -52,39 +50,39 @@ func (l *Ledger) finalResults(block uint64, found *statedb.StoredBlock, isItemiz
 	}
 	var err error
 	if isItemized {
-		err = l.eachContractResult(block, found, func(group common.Hash, result statedb.ServedResult, hasLeft bool) {
+		err = s.eachContractResult(block, found, func(group common.Hash, result ServedResult, hasLeft bool) {
 			if hasLeft || !results[group].MayGet(result) { // otherwise the contract is paused, and the gate does not serve it
 				add(group, result)
 			}
 		})
 	} else {
-		err = l.addJointDigests(block, found, results)
+		err = s.addJointDigests(block, found, results)
 	}
-	maps.DeleteFunc(results, func(group common.Hash, _ statedb.ServedGroup) bool {
-		return !l.Registry.Standing(group).IsFinalAfter(block - 1)
+	maps.DeleteFunc(results, func(group common.Hash, _ ServedGroup) bool {
+		return !groups.Standing(group).IsFinalAfter(block - 1)
 	})
 	return results, err
 }
 
 // eachContractResult visits what a block has done to contracts, in the same order in each run.
-func (l *Ledger) eachContractResult(
-	block uint64, found *statedb.StoredBlock, visit func(group common.Hash, result statedb.ServedResult, hasLeft bool),
+func (s *Store) eachContractResult(
+	block uint64, found *StoredBlock, visit func(group common.Hash, result ServedResult, hasLeft bool),
 ) error {
 	var contracts []common.Address
 	written := map[common.Address][]any{}
 	for _, changed := range found.Changed {
-		if changed[0] == statedb.DigestKey {
+		if changed[0] == digestKey {
 			contracts = append(contracts, common.Address(changed[1:]))
-		} else if changed[0] == statedb.SlotKey {
-			value, isNew, err := l.changedValue(changed, block)
+		} else if changed[0] == slotKey {
+			value, isNew, err := s.changedValue(changed, block)
 			if err != nil {
 				return err
-			} else if address, slot := statedb.ContractOf(changed); isNew {
+			} else if address, slot := contractOf(changed); isNew {
 				written[address] = append(written[address], slot, value)
 			}
 		}
 	}
-	start, end := statedb.NewState(l.Store.Db, block-1), statedb.NewState(l.Store.Db, block)
+	start, end := s.StateAt(block-1), s.StateAt(block)
 	for _, address := range contracts {
 		before, beforeErr := start.Account(address)
 		now, err := end.Account(address)
@@ -93,14 +91,14 @@ func (l *Ledger) eachContractResult(
 		} else if now == nil {
 			continue
 		}
-		before, writers := cmp.Or(before, new(statedb.Account)), now.Parties
+		before, writers := cmp.Or(before, new(Account)), now.Parties
 		if before.Parties != now.Parties {
-			digest, digestErr := end.Read(statedb.Key(statedb.DigestKey, address[:]))
-			hasLeft, err := end.Has(statedb.Key(statedb.LeftKey, address[:]))
+			digest, digestErr := end.read(keyOf(digestKey, address[:]))
+			hasLeft, err := end.HasLeft(address)
 			if err = errors.Join(err, digestErr); err != nil {
 				return err
 			} else if !hasLeft { // what the address had before may belong to other parties, and so must not count
-				visit(now.Parties, statedb.ServedResult{Contract: address, Index: statedb.ServedArrival, Result: fingerprintOf(digest)}, false)
+				visit(now.Parties, ServedResult{Contract: address, Index: ServedArrival, Result: fingerprintOf(digest)}, false)
 				continue
 			}
 			writers = before.Parties // this node is no party of the remaining group
@@ -109,32 +107,32 @@ func (l *Ledger) eachContractResult(
 			continue
 		}
 		// The contract's present digest would also cover its parties.
-		earlier, err := start.Read(statedb.Key(statedb.DigestKey, address[:]))
+		earlier, err := start.read(keyOf(digestKey, address[:]))
 		if err != nil {
 			return err
 		}
 		result := fingerprintOf(earlier, now.Nonce, now.Code, written[address])
-		visit(writers, statedb.ServedResult{Contract: address, Index: statedb.ServedWrites, Result: result}, writers != now.Parties)
+		visit(writers, ServedResult{Contract: address, Index: ServedWrites, Result: result}, writers != now.Parties)
 	}
 	return nil
 }
 
 // changedValue returns a key's value after a block, and whether that is new. A block that has run in parts may have changed it back.
-func (l *Ledger) changedValue(key []byte, block uint64) (value []byte, isNew bool, _ error) {
-	value, err := statedb.ReadAt(l.Store.Db, key, block)
-	earlier, earlierErr := statedb.ReadAt(l.Store.Db, key, block-1)
+func (s *Store) changedValue(key []byte, block uint64) (value []byte, isNew bool, _ error) {
+	value, err := readAt(s.db, key, block)
+	earlier, earlierErr := readAt(s.db, key, block-1)
 	return value, !bytes.Equal(value, earlier), errors.Join(err, earlierErr)
 }
 
 // addJointDigests gives each group the one fingerprint that format 1 has for all its contracts.
-func (l *Ledger) addJointDigests(block uint64, found *statedb.StoredBlock, results map[common.Hash]statedb.ServedGroup) error {
+func (s *Store) addJointDigests(block uint64, found *StoredBlock, results map[common.Hash]ServedGroup) error {
 	digests := map[common.Hash][]any{}
 	for _, changed := range found.Changed {
-		if changed[0] != statedb.DigestKey {
+		if changed[0] != digestKey {
 			continue
 		}
-		digest, isNew, digestErr := l.changedValue(changed, block)
-		contract, err := statedb.NewState(l.Store.Db, block).Account(common.Address(changed[1:]))
+		digest, isNew, digestErr := s.changedValue(changed, block)
+		contract, err := s.StateAt(block).Account(common.Address(changed[1:]))
 		if err = errors.Join(err, digestErr); err != nil {
 			return err
 		} else if contract != nil && isNew {
@@ -143,7 +141,7 @@ func (l *Ledger) addJointDigests(block uint64, found *statedb.StoredBlock, resul
 	}
 	for group, all := range digests {
 		if !results[group].IsOpen {
-			results[group] = statedb.ServedGroup{Results: results[group].Results, Contracts: fingerprintOf(all...)}
+			results[group] = ServedGroup{Results: results[group].Results, Contracts: fingerprintOf(all...)}
 		}
 	}
 	return nil
