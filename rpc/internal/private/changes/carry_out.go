@@ -26,7 +26,7 @@ func (k *Keeper) ChangeTasks() (tasks []task) {
 			continue
 		}
 		id, what := p.ID(address), fmt.Sprintf("the change of parties %v cannot be carried out", address)
-		if change, ok := k.Registry.Change(id); ok {
+		if change, ok := k.registry.Change(id); ok {
 			h := &statedb.Handover{Proposal: p, Address: address, Block: change.At.Block()}
 			carriers := h.Witnesses()
 			if change.Handover == nil && h.IsOrphaned(identity) {
@@ -65,7 +65,7 @@ func (k *Keeper) applyApproved(ctx context.Context, p *wire.Proposal, address co
 		return err
 	}
 	return k.decide(ctx, m, addProposal, func() bool {
-		_, ok := k.Registry.Change(m.Decision.Change)
+		_, ok := k.registry.Change(m.Decision.Change)
 		return ok
 	})
 }
@@ -84,10 +84,10 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 	if outcome, err := state.At(m.Decision.Block).Slot(address, statedb.OutcomeSlot); outcome != statedb.Approved || err != nil {
 		return cmp.Or(err, errNotApproved)
 	}
-	if wire.Overlaps(identity.Keys, p.After()) && !k.Registry.Standing(wire.PartiesHash(p.After())).IsFinalAfter(m.Decision.Block) {
+	if wire.Overlaps(identity.Keys, p.After()) && !k.registry.Standing(wire.PartiesHash(p.After())).IsFinalAfter(m.Decision.Block) {
 		return errors.New("the new parties are no final group yet")
 	}
-	if _, isDecided := k.Registry.Change(m.Decision.Change); isDecided {
+	if _, isDecided := k.registry.Change(m.Decision.Change); isDecided {
 		return errors.New("the change has been carried out")
 	}
 	now, release := k.Inspect()
@@ -117,7 +117,7 @@ func (k *Keeper) checkChange(ctx context.Context, m *wire.Motion, isTrial bool) 
 // isOvertaken reports whether a present party of a change has taken part in another one for the same contract or chain id. A second
 // import is void for all its parties only if the first had the same parties.
 func (k *Keeper) isOvertaken(p *wire.Proposal) bool {
-	return slices.ContainsFunc(k.Registry.ChangesFrom(0), func(d *wire.Decided) bool {
+	return slices.ContainsFunc(k.registry.ChangesFrom(0), func(d *wire.Decided) bool {
 		other := k.ProposalAt(&d.Content().Proposal)
 		return other != nil && (wire.Overlaps(other.Before, p.Before) || p.IsImport() && slices.Equal(other.After(), p.After())) &&
 			(slices.ContainsFunc(p.Contracts, other.Names) || p.MovesGroup() && other.Group == p.Group)
@@ -128,7 +128,7 @@ func (k *Keeper) isOvertaken(p *wire.Proposal) bool {
 func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	identity := k.manager.LastIdentity()
 	for _, contract := range p.Contracts {
-		if err := k.CheckNotTaken(identity, p, contract); err != nil {
+		if err := k.CheckNotTaken(p, contract); err != nil {
 			return localError{err}
 		}
 	}
@@ -142,7 +142,7 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 	}
 	state, done := k.LatestState()
 	defer done()
-	return k.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
+	return k.registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
 		isGone := k.Changes.isSuperseded(parties, p) || isAbandoned(identity, g, parties, k.Size(g.Parties))
 		if !p.Concerns(parties) && !isGone {
 			return localError{fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(parties))}
@@ -154,7 +154,7 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 // awaitsSnapshot reports whether a member still needs the state of a change's contracts.
 func (k *Keeper) awaitsSnapshot(h *statedb.Handover, change statedb.DecidedChange) bool {
 	identity := k.manager.LastIdentity()
-	if k.Registry.Ballot(wire.PartiesHash(h.After()), nil).IsVoid(change.Step()) {
+	if k.registry.Ballot(wire.PartiesHash(h.After()), nil).IsVoid(change.Step()) {
 		return false
 	}
 	return slices.ContainsFunc(wire.Without(h.After(), change.Received...), func(party string) bool {
@@ -162,19 +162,19 @@ func (k *Keeper) awaitsSnapshot(h *statedb.Handover, change statedb.DecidedChang
 		if slices.Contains(h.Renewed(identity, h.Proposers()), party) { // its node has the contracts
 			keys = append(keys, h.Before...)
 		}
-		return identity.IsMember(party) && k.Registry.NeedsSnapshot(h, keys)
+		return identity.IsMember(party) && k.registry.NeedsSnapshot(h, keys)
 	})
 }
 
 // hasState reports whether a node with these keys signs only its own state of a change's contracts. That also holds for a new party
 // whose node keeps them from a former key.
 func (k *Keeper) hasState(h *statedb.Handover, own []string) bool {
-	return wire.Overlaps(own, h.Witnesses()) || wire.Overlaps(own, h.After()) && !k.Registry.NeedsSnapshot(h, own)
+	return wire.Overlaps(own, h.Witnesses()) || wire.Overlaps(own, h.After()) && !k.registry.NeedsSnapshot(h, own)
 }
 
 // ownSnapshot returns the snapshot that this node signs for a change, or nil if the change is void or the node does not have the state.
 func (k *Keeper) ownSnapshot(h *statedb.Handover, state *statedb.State) (*statedb.Snapshot, error) {
-	change, _ := k.Registry.Change(h.ID(h.Address))
+	change, _ := k.registry.Change(h.ID(h.Address))
 	if !k.hasState(h, change.Own) {
 		return nil, nil
 	}
@@ -228,7 +228,7 @@ func (k *Keeper) handOver(ctx context.Context, h *statedb.Handover) error {
 		}
 	}
 	return k.decide(ctx, m, addSnapshot, func() bool {
-		change, ok := k.Registry.Change(id)
+		change, ok := k.registry.Change(id)
 		return ok && !k.awaitsSnapshot(h, change)
 	})
 }
@@ -236,7 +236,7 @@ func (k *Keeper) handOver(ctx context.Context, h *statedb.Handover) error {
 // checkHandover lets a witness sign only its own state. A new party cannot check the state, and relies on all witnesses that are
 // members.
 func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool) error {
-	change, ok := k.Registry.Change(m.Decision.Change)
+	change, ok := k.registry.Change(m.Decision.Change)
 	if !ok || m.Decision.Block < change.At.Block() { // such a decision would outlast a chain that loses the change
 		return errNotApproved
 	}
@@ -259,7 +259,7 @@ func (k *Keeper) checkHandover(ctx context.Context, m *wire.Motion, isTrial bool
 	if expected != m.Decision.Digest {
 		return fmt.Errorf("the parties' states differ at block %d", h.Block)
 	}
-	if change.Handover == nil && expected != (common.Hash{}) && k.Registry.NeedsSnapshot(h, change.Own) {
+	if change.Handover == nil && expected != (common.Hash{}) && k.registry.NeedsSnapshot(h, change.Own) {
 		if err := k.checkReplacesNothing(change, p); err != nil {
 			return err
 		}
@@ -275,7 +275,7 @@ func (k *Keeper) checkReplacesNothing(change statedb.DecidedChange, p *wire.Prop
 	now, release := k.Inspect()
 	err := now.CheckTurnOf(change, p)
 	isComing := p.MovesGroup() && slices.ContainsFunc(now.Changing, func(other ledger.FirstWait) bool {
-		return other.At < change.Step() && k.Registry.IsSameChain(other.Origin, p.Group) && !wire.Overlaps(change.Own, other.Before)
+		return other.At < change.Step() && k.registry.IsSameChain(other.Origin, p.Group) && !wire.Overlaps(change.Own, other.Before)
 	})
 	if release(); err != nil || wire.Overlaps(change.Own, p.Before) { // see expectedDigest
 		return err
@@ -285,7 +285,7 @@ func (k *Keeper) checkReplacesNothing(change statedb.DecidedChange, p *wire.Prop
 		return err
 	}
 	for _, contract := range p.Contracts {
-		if err := k.CheckNotUsedSince(k.manager.LastIdentity(), p, contract, change.At.Block()); err != nil {
+		if err := k.CheckNotUsedSince(p, contract, change.At.Block()); err != nil {
 			return localError{err}
 		}
 	}

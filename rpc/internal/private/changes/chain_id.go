@@ -50,7 +50,7 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 	// A new party cannot check the origin, but it can tell if that belongs to one of its own groups.
 	state, done := c.LatestState()
 	defer done()
-	return c.Registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
+	return c.registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
 		if g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
 			return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(parties))
 		}
@@ -66,7 +66,7 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 	defer done()
 	own, err := now.State.Group(wire.PartiesHash(parties))
 	// A forged change can give honest parties the id of a final group. They must still open, or no cheat could be removed in their favour.
-	if hasLost, lostErr := c.Registry.HasLost(now.State, own); hasLost && own.Origin != own.Parties || lostErr != nil {
+	if hasLost, lostErr := c.registry.HasLost(now.State, own); hasLost && own.Origin != own.Parties || lostErr != nil {
 		return cmp.Or(err, lostErr)
 	}
 	chainID := own.ChainID(c.chain.ChainConfig().ChainID)
@@ -85,7 +85,7 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 		}
 	}
 	err = cmp.Or(err, promiseErr, now.CheckCheckpoints(own.Origin))
-	return cmp.Or(err, c.Registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {
+	return cmp.Or(err, c.registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {
 		if g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
 			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
 				"remove it from that group's contracts with --new-chain-id", chainID)
@@ -96,9 +96,9 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 
 // wasClaimed reports whether a change with tags has ever claimed the first chain id of a group for other parties.
 func (k *Keeper) wasClaimed(parties []string) bool {
-	return slices.ContainsFunc(k.Registry.ChangesFrom(0), func(d *wire.Decided) bool {
+	return slices.ContainsFunc(k.registry.ChangesFrom(0), func(d *wire.Decided) bool {
 		p := k.ProposalAt(&d.Content().Proposal)
-		return p != nil && p.MovesGroup() && !p.Concerns(parties) && k.Registry.IsSameChain(p.Group, wire.PartiesHash(parties))
+		return p != nil && p.MovesGroup() && !p.Concerns(parties) && k.registry.IsSameChain(p.Group, wire.PartiesHash(parties))
 	})
 }
 
@@ -109,7 +109,7 @@ func (c *Changes) isSuperseded(parties []string, p *wire.Proposal) bool {
 		present, _ := c.Contract(contract)
 		return slices.Equal(present, parties)
 	}
-	return c.MayHaveMissedRemoval(c.manager.LastIdentity(), parties) && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
+	return c.MayHaveMissedRemoval(parties) && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
 }
 
 // isAbandoned reports whether a group may have got its chain id by a false claim, and is of no use any more. It then need not keep
@@ -124,7 +124,7 @@ func (k *Keeper) checkNotPromised(origin common.Hash) error {
 	now, release := k.Inspect()
 	defer release()
 	promises, promiseErr := now.Promises(own, origin)
-	isOnChain, err := k.Registry.MayStillLeaveBehind(now.State, own, origin)
+	isOnChain, err := k.registry.MayStillLeaveBehind(now.State, own, origin)
 	isApproved := slices.ContainsFunc(promises, func(p ledger.Promise) bool { return p.IsLeftBehind })
 	if err = cmp.Or(promiseErr, err, now.CheckCheckpoints(origin)); err == nil && (isOnChain || isApproved) {
 		return localError{errors.New("the change claims a chain id that another change or a notice leaves behind: let that end first, " +
@@ -156,7 +156,7 @@ func (k *Keeper) checkNoCollision(p *wire.Proposal, address common.Address) erro
 	defer done()
 	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), left.FirstNonce(network)}
 	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
-		collides := slices.Contains(taken, g.FirstNonce(network)) || k.Registry.IsSameChain(g.Origin, left.Origin)
+		collides := slices.Contains(taken, g.FirstNonce(network)) || k.registry.IsSameChain(g.Origin, left.Origin)
 		if collides && g.Origin != p.Group && !p.Concerns(parties) && !k.Changes.isSuperseded(parties, p) {
 			return fmt.Errorf("the change would share its nonces or a chain id with %s: propose it again with --new-chain-id",
 				tm.JoinWithAnd(parties))

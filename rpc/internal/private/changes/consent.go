@@ -286,9 +286,9 @@ func (k *Keeper) consent(ctx context.Context, m *wire.Motion, isTrial bool) (tm.
 func (k *Keeper) checkRecent(m *wire.Motion) error {
 	var last uint64
 	if !m.Decision.Opens() {
-		last = k.Registry.LastRevision(m, k.manager.LastIdentity().Keys)
+		last = k.registry.LastRevision(m, k.manager.LastIdentity().Keys)
 	} else if m.Decision.Number == 0 && k.wasClaimed(m.Parties) {
-		last = k.Registry.Latest().Block()
+		last = k.registry.Latest().Block()
 	}
 	if m.Decision.Block >= last {
 		return nil

@@ -54,11 +54,11 @@ func (k *Keeper) DescribeHolds() []Hold {
 		if offer := offers[group]; err != nil {
 			described.Text += ": " + err.Error()
 		} else if offer != nil {
-			if offer.first.Cause == statedb.CausePayload && k.Registry.NextChange(h.Parties, offer.first.At-1) != math.MaxUint64 {
+			if offer.first.Cause == statedb.CausePayload && k.registry.NextChange(h.Parties, offer.first.At-1) != math.MaxUint64 {
 				described.Text += "; if it had run before it was lost, look for it in backups first, as a vote can make the parties of " +
 					"a later change differ"
 			}
-			approvers := k.Registry.Approvers(offer.Motion)
+			approvers := k.registry.Approvers(offer.Motion)
 			described.ID, described.Count, described.CanVoid = offer.ID, offer.Count, offer.first.Cause != statedb.CauseVote
 			described.Approved, described.Missing = wire.OrEmpty(approvers), wire.Without(offer.Voters(), approvers...)
 			described.HasApproved, described.OtherGroups = k.hasApproved(offer), len(offer.castWith(offers))-1

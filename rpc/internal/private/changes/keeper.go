@@ -16,11 +16,9 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"golang.org/x/sync/singleflight"
 
-	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
-	"quorumkit.invalid/rpc/internal/tm"
 )
 
 var (
@@ -42,15 +40,11 @@ const (
 // Keeper makes this node's decisions with the other parties: it opens groups, makes older ones final, carries out approved changes
 // of parties, and votes. It is safe for concurrent use.
 type Keeper struct {
-	*ledger.Ledger
-	chain     *evm.Chain
-	manager   *tm.Client
-	executor  *ledger.Executor
-	agreement *ledger.Agreement
-	Changes   *Changes
-	Publish   wire.Publisher
-	wake      chan struct{}
-	deciding  singleflight.Group // by group, so that the transactions of a burst share one decision
+	*backend
+	Changes  *Changes
+	Publish  wire.Publisher
+	wake     chan struct{}
+	deciding singleflight.Group // by group, so that the transactions of a burst share one decision
 
 	mu           sync.Mutex // guards the fields below
 	answers      map[requestID]chan ConsentMessage
@@ -61,12 +55,12 @@ type Keeper struct {
 
 func NewKeeper(x *ledger.Executor, settings ledger.Settings) *Keeper {
 	c := &Changes{
-		Ledger: x.Ledger, chain: x.Chain, manager: x.Manager, agreement: x.Agreement, revisit: x.Revisit, handing: make(chan struct{}, 1),
+		backend: newBackend(x), handing: make(chan struct{}, 1),
 		warned:      lru.NewCache[common.Address, []Warning](maxCachedWarnings),
 		stagingPath: filepath.Join(settings.Store, "import"), stagingSecret: settings.Secret,
 	}
 	k := &Keeper{
-		Ledger: x.Ledger, chain: x.Chain, manager: x.Manager, executor: x, agreement: x.Agreement, Changes: c, Publish: settings.Publish,
+		backend: c.backend, Changes: c, Publish: settings.Publish,
 		wake: make(chan struct{}, 1), answers: map[requestID]chan ConsentMessage{}, attempts: map[common.Hash]*attempt{},
 		invited: map[common.Hash][]string{}, sentUntagged: map[common.Hash]time.Time{},
 	}
@@ -196,8 +190,8 @@ func (k *Keeper) voteTasks() (tasks []task) {
 // lost blocks, which end with the retirement.
 func (k *Keeper) retirementTasks() []task {
 	identity := k.manager.LastIdentity()
-	isDone := func() bool { return k.Registry.AreRetired(identity.Former) }
-	if isDone() || k.Registry.IsEmpty() && len(k.LostBlocks()) == 0 {
+	isDone := func() bool { return k.registry.AreRetired(identity.Former) }
+	if isDone() || k.registry.IsEmpty() && len(k.LostBlocks()) == 0 {
 		return nil
 	}
 	return []task{{what: "this node cannot retire its former TM key", carry: func(ctx context.Context) error {

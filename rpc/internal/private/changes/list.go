@@ -114,7 +114,7 @@ func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, err
 			ChainID: chainIDs[contract.Parties], Unreachable: identity.Silent(now.Contracts[address]),
 			Address: address, Parties: now.Contracts[address], Mandatory: wire.OrEmpty(contract.MandatoryParties()),
 			Departed: identity.Departed(now.Contracts[address]), State: ContractActive, Changes: wire.OrEmpty(open[address]),
-			Final: c.Registry.Standing(contract.Parties).IsFinal(),
+			Final: c.registry.Standing(contract.Parties).IsFinal(),
 		}
 		if reached := len(info.Parties) - len(info.Unreachable); info.Final && identity.Copies > 0 && reached >= identity.Copies {
 			info.Unreachable = []string{}

@@ -19,7 +19,7 @@ import (
 // readNotices returns the notices whose proposals have arrived, as changes of parties. It leaves out those that version 4 has
 // applied by itself, which have an account.
 func (c *Changes) readNotices(ctx context.Context, wanted func(statedb.Notice) bool) (all []PartyChange, _ error) {
-	for _, n := range c.Registry.NoticesFor(c.manager.LastIdentity()) {
+	for _, n := range c.registry.NoticesFor(c.manager.LastIdentity()) {
 		address := n.Address()
 		if !wanted(n) || c.hasAccount(n) || slices.ContainsFunc(all, func(listed PartyChange) bool { return listed.Address == address }) {
 			continue
@@ -51,14 +51,14 @@ func (c *Changes) hasAccount(n statedb.Notice) bool {
 }
 
 func (c *Changes) hasEffect(n statedb.Notice) bool {
-	effect, block, _ := c.Store.EffectAt(n.Content().Change, math.MaxUint64)
+	effect, block, _ := c.store.EffectAt(n.Content().Change, math.MaxUint64)
 	return effect != (common.Hash{}) && (n.Answer != 0 || block == n.At.Block())
 }
 
 // noticeTasks accepts the removals that version 4 has applied without asking. The node has served their results, and would not get
 // these again if it rebuilt its state without an answer on the chain.
 func (k *Keeper) noticeTasks() (tasks []task) {
-	for _, n := range k.Registry.Unanswered() {
+	for _, n := range k.registry.Unanswered() {
 		if k.Changes.hasEffect(n) {
 			tasks = append(tasks, task{id: n.Transaction, what: "this node cannot confirm its removal in " + n.Transaction.String(), carry: func(ctx context.Context) error {
 				_, err := k.publishAnswer(ctx, n, wire.Acceptance)
@@ -83,7 +83,7 @@ func (c *Changes) CheckNoNotice(ctx context.Context, parties []string) error {
 // change. A change without tags takes the objection as a vote.
 func (k *Keeper) AnswerNotice(ctx context.Context, address common.Address, accepts bool) (*common.Hash, error) {
 	listed, err := k.Changes.readNotices(ctx, func(n statedb.Notice) bool { return n.Address() == address })
-	applied, notices := k.ProposalAt(&address), k.Registry.NoticesFor(k.manager.LastIdentity())
+	applied, notices := k.ProposalAt(&address), k.registry.NoticesFor(k.manager.LastIdentity())
 	i := slices.IndexFunc(notices, func(n statedb.Notice) bool {
 		return len(listed) > 0 && n.Transaction == listed[0].record || applied != nil && applied.ID(address) == n.Content().Change
 	})
@@ -107,7 +107,7 @@ func (k *Keeper) publishAnswer(ctx context.Context, n statedb.Notice, kind uint8
 		answer.SetFlag(wire.FlagBefore, n.Motion.Flagged(wire.FlagBefore))
 		answer.SetFlag(wire.FlagAfter, n.Motion.Flagged(wire.FlagAfter))
 	}
-	own, latest := &answer.Decision, func() wire.Decision { return k.Registry.AnswerTo(n.Content().Change) }
+	own, latest := &answer.Decision, func() wire.Decision { return k.registry.AnswerTo(n.Content().Change) }
 	own.Kind, own.Number = kind, uint64(n.At)
 	for {
 		// The last answer may have undone blocks, and this one must name a later block than that did.
@@ -132,7 +132,7 @@ func (k *Keeper) checkUnusedSince(ctx context.Context, n statedb.Notice) error {
 		return cmp.Or(err, errors.New("the change's proposal has not arrived"))
 	}
 	for _, contract := range p.Contracts {
-		if _, changed, err := k.Store.DigestAt(contract, math.MaxUint64); err != nil {
+		if _, changed, err := k.store.DigestAt(contract, math.MaxUint64); err != nil {
 			return err
 		} else if n.Answer == 0 && changed > n.At.Block() {
 			return fmt.Errorf("this node has run transactions of %v since the change, and an approval would undo them: decline the change; if "+

@@ -20,7 +20,7 @@ import (
 // goes without a tag, as its group cannot be final yet.
 func (k *Keeper) KeyFor(ctx context.Context, t *wire.Transaction) (*wire.TagKey, error) {
 	group := wire.PartiesHash(t.Parties)
-	if g := k.Registry.Standing(group); g.IsOpen() && (g.IsFinal() || !k.needsTags(t.Parties)) {
+	if g := k.registry.Standing(group); g.IsOpen() && (g.IsFinal() || !k.needsTags(t.Parties)) {
 		return &g.Key, nil
 	} else if !g.WasOpened() {
 		if isReady, err := k.canBeginFinal(ctx, t); !isReady || err != nil {
@@ -55,7 +55,7 @@ func (k *Keeper) finalKey(ctx context.Context, t *wire.Transaction) (*wire.TagKe
 	if err := k.makeFinal(ctx, t.Parties, t.Spared()); err != nil {
 		return nil, fmt.Errorf("the first transaction of %s needs all these parties: %w", k.manager.ListNames(t.Parties), err)
 	}
-	key := k.Registry.Standing(wire.PartiesHash(t.Parties)).Key
+	key := k.registry.Standing(wire.PartiesHash(t.Parties)).Key
 	return &key, nil
 }
 
@@ -78,7 +78,7 @@ func (k *Keeper) makeFinal(ctx context.Context, parties []string, spared common.
 	for {
 		_, err, _ := k.deciding.Do(string(group[:]), func() (any, error) {
 			err := k.Open(ctx, parties, spared)
-			if err == nil && !k.Registry.Standing(group).IsFinal() {
+			if err == nil && !k.registry.Standing(group).IsFinal() {
 				err = k.proposeAtHead(ctx, func() error { return k.addCheckpoint(ctx, parties) })
 			}
 			if err != nil && errors.Is(ctx.Err(), context.Canceled) {
@@ -99,11 +99,11 @@ func (k *Keeper) Open(ctx context.Context, parties []string, spared common.Addre
 func (k *Keeper) open(ctx context.Context, parties []string, spared common.Address) error {
 	group := wire.PartiesHash(parties)
 	isOpen := func() bool {
-		g := k.Registry.Standing(group)
+		g := k.registry.Standing(group)
 		return g.IsOpen() && g.Key.Opened <= k.Block()
 	}
 	head := k.Block() // before the standing, which then has all openings up to it
-	g := k.Registry.Standing(group)
+	g := k.registry.Standing(group)
 	if g.IsOpen() {
 		return k.AwaitChain(ctx, isOpen)
 	}
@@ -133,7 +133,7 @@ func (k *Keeper) open(ctx context.Context, parties []string, spared common.Addre
 func (k *Keeper) isInUse(group common.Hash) bool { return k.Size(group) > 0 || k.quietIn(group) > 0 }
 
 func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
-	identity, g := k.manager.LastIdentity(), k.Registry.Standing(wire.PartiesHash(m.Parties))
+	identity, g := k.manager.LastIdentity(), k.registry.Standing(wire.PartiesHash(m.Parties))
 	if m.Decision.Number < uint64(g.Secrets) && g.Key.Opened <= m.Decision.Block {
 		return fmt.Errorf("the group was opened in block %d, which the sender's node has passed with an earlier release: repair that "+
 			"node's private-state with `node repair`", g.Key.Opened)
@@ -163,7 +163,7 @@ func (k *Keeper) checkOpening(ctx context.Context, m *wire.Motion) error {
 	group := wire.PartiesHash(m.Parties)
 	if hasPast, err := k.HasUntaggedEffect(m.Parties, 0); err != nil {
 		return err
-	} else if (hasPast || k.isInUse(group)) && m.Decision.Kind == wire.OpenNew && !k.Registry.Standing(group).WasOpened() {
+	} else if (hasPast || k.isInUse(group)) && m.Decision.Kind == wire.OpenNew && !k.registry.Standing(group).WasOpened() {
 		return errors.New("the group has earlier transactions, which the sender's node lacks")
 	}
 	return k.checkNoUntaggedChange(m.Parties)
@@ -213,7 +213,7 @@ func (k *Keeper) addCheckpoint(ctx context.Context, parties []string) error {
 	m := k.chain.NewMotion(wire.Decision{Kind: wire.Checkpoint, Block: state.Block, Digest: own.Digest()}, parties, nil)
 	return k.decide(ctx, m,
 		func() error { return own.AttachTo(ctx, k.manager, m, own.Staying(parties), state) },
-		func() bool { return k.Registry.Standing(group).IsFinalAfter(k.Block()) })
+		func() bool { return k.registry.Standing(group).IsFinalAfter(k.Block()) })
 }
 
 func (k *Keeper) checkCheckpoint(ctx context.Context, m *wire.Motion, isTrial bool) error {
@@ -269,7 +269,7 @@ func (k *Keeper) invite(parties []string) {
 
 // groupTasks returns a task for each group that can become final now.
 func (k *Keeper) groupTasks() (tasks []task) {
-	for _, parties := range slices.Concat(k.NotFinal(), k.Registry.NotFinal()) {
+	for _, parties := range slices.Concat(k.NotFinal(), k.registry.NotFinal()) {
 		if _, obstacle := k.obstacleOf(parties); obstacle == "" {
 			tasks = append(tasks, k.finalityTask(parties))
 		}
@@ -277,7 +277,7 @@ func (k *Keeper) groupTasks() (tasks []task) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for group, parties := range k.invited {
-		if a := k.attempts[group]; k.Registry.Standing(group).IsOpen() || a != nil && a.failures > 0 {
+		if a := k.attempts[group]; k.registry.Standing(group).IsOpen() || a != nil && a.failures > 0 {
 			delete(k.invited, group)
 			continue
 		}
@@ -307,7 +307,7 @@ func (k *Keeper) obstacleOf(parties []string) (outdated []string, text string) {
 		return outdated, k.manager.ListNames(outdated) + " must upgrade"
 	}
 	// A final group cannot read contracts whose past may change, and applications must keep working.
-	mayWait := !k.Registry.Standing(wire.PartiesHash(parties)).WasOpened() && !k.needsTags(parties)
+	mayWait := !k.registry.Standing(wire.PartiesHash(parties)).WasOpened() && !k.needsTags(parties)
 	if wider := k.WiderNotFinal(parties); len(wider) > 0 && mayWait && k.MayReadOthers(parties) {
 		others := wire.Without(wire.Union(wider...), parties...)
 		return identity.Outdated(others, wire.Version4), "its contracts may read those that it shares with " + k.manager.ListNames(others) +

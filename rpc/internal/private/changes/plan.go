@@ -13,7 +13,6 @@ import (
 	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/rpc"
 
-	"quorumkit.invalid/rpc/internal/private/evm"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -23,13 +22,9 @@ import (
 // Changes plans and lists changes of parties, and hands contracts over to their new parties. It is safe for concurrent use.
 // The votes and their effect are part of execution; see statedb/vote.go and ledger/apply.go.
 type Changes struct {
-	*ledger.Ledger
-	chain     *evm.Chain
-	manager   *tm.Client
-	agreement *ledger.Agreement
-	revisit   func(block uint64)                    // see Executor.Revisit
-	handing   chan struct{}                         // wakes handOver
-	warned    *lru.Cache[common.Address, []Warning] // by proposal
+	*backend
+	handing chan struct{}                         // wakes handOver
+	warned  *lru.Cache[common.Address, []Warning] // by proposal
 
 	failingHandovers sync.Map // texts, by proposal
 
@@ -171,7 +166,7 @@ func (c *Changes) CheckApproval(ctx context.Context, identity *tm.Identity, p *w
 		return err
 	}
 	for _, parties := range [][]string{p.Before, p.After(), p.Parties()} {
-		if p.IsTagged || !c.Registry.Standing(wire.PartiesHash(parties)).WasOpened() {
+		if p.IsTagged || !c.registry.Standing(wire.PartiesHash(parties)).WasOpened() {
 			continue
 		} else if len(identity.Outdated(p.Voters(), wire.Version4)) == 0 {
 			return statedb.ErrFinalGroup
@@ -206,7 +201,7 @@ func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *wi
 	for _, contract := range p.Contracts {
 		if parties, err := c.WritableParties(contract); err == nil {
 			if p.IsTagged {
-				if err := c.CheckNotTaken(identity, p, contract); err != nil {
+				if err := c.CheckNotTaken(p, contract); err != nil {
 					return err
 				}
 			} else if unasked := wire.Without(parties, p.Parties()...); len(identity.Departed(unasked)) < len(unasked) {

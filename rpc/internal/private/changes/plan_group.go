@@ -98,7 +98,7 @@ func (c *Changes) planGroup(ctx context.Context, p *wire.Proposal, keepChainID *
 	state, done := c.LatestState()
 	defer done()
 	g, err := state.Group(wire.PartiesHash(p.Before))
-	hasLost, lostErr := c.Registry.HasLost(state, g)
+	hasLost, lostErr := c.registry.HasLost(state, g)
 	if !hasLost || keepChainID != nil {
 		p.Group = g.Origin
 	}

@@ -102,7 +102,7 @@ func (c *Changes) handOverOne(ctx context.Context, h *statedb.Handover) error {
 		// The handover is final, and this node lacks its state. No payload need arrive for that: a silent witness may have left.
 		if h.RerunFor != agreed && !h.IsLeaving {
 			h.RerunFor = agreed
-			c.revisit(block)
+			c.executor.Revisit(block)
 		}
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 // hasApproved reports whether this node has cast a vote with its present key. A former one may be a thief's.
 func (k *Keeper) hasApproved(offer *voidOffer) bool {
 	own := k.manager.LastIdentity().Keys
-	return len(own) > 0 && slices.Contains(k.Registry.Approvers(offer.Motion), own[0])
+	return len(own) > 0 && slices.Contains(k.registry.Approvers(offer.Motion), own[0])
 }
 
 // Void votes to go on without the payloads that a [Hold] waits for, or withdraws that vote. It returns the hash of the vote's
@@ -106,7 +106,7 @@ func (k *Keeper) promise(approves bool, choose func(map[common.Hash]*voidOffer) 
 		if vote.Number = promised.Number; !approves {
 			vote.Span = wire.Span{}
 		}
-		if err := k.Journal.SavePromise(group, promised); err != nil {
+		if err := k.journal.SavePromise(group, promised); err != nil {
 			return votes, err
 		}
 		votes = append(votes, offer.Motion)

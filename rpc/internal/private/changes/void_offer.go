@@ -46,7 +46,7 @@ func (k *Keeper) offers() (map[common.Hash]*voidOffer, error) {
 // Offer returns the vote for a group, or nil if no vote can help it.
 func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	// A vote says that the node has looked at all blocks up to its own, so the head is read before the steps.
-	identity, g, head := k.manager.LastIdentity(), k.Registry.Standing(group), k.Block()
+	identity, g, head := k.manager.LastIdentity(), k.registry.Standing(group), k.Block()
 	if !g.WasOpened() {
 		return nil, nil
 	}
@@ -59,7 +59,7 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	if err := errors.Join(narrowErr, wideErr); offer == nil || err != nil {
 		return nil, err
 	}
-	if hasServed, err := k.Journal.HasServed(group, offer.Decision.Span.First); err != nil {
+	if hasServed, err := k.journal.HasServed(group, offer.Decision.Span.First); err != nil {
 		return nil, err
 	} else if hasServed {
 		offer.served = offer.Decision.Span.First
@@ -69,7 +69,7 @@ func (k *Keeper) Offer(group common.Hash) (*voidOffer, error) {
 	offer.Decision.SetAnchor(wire.Anchor{1}) // PublishAlone sets the true one
 	subject := offer.Decision.Subject()
 	offer.ID, offer.absent = crypto.Keccak256Hash(group[:], subject.First.Bytes(), subject.Last.Bytes()), absent
-	return offer, k.Store.EachWaiting(group, func(w statedb.Waiting) bool {
+	return offer, k.store.EachWaiting(group, func(w statedb.Waiting) bool {
 		if span := offer.Decision.Span; span.First < w.At && w.At <= span.Last && (!offer.IsWide || w.At.IsTransaction()) {
 			offer.further = append(offer.further, w.Transaction)
 		}
@@ -92,8 +92,8 @@ func (k *Keeper) narrowOffer(parties, absent []string, head uint64) (*voidOffer,
 			run, offer.joins = longer[:last+1], true
 		}
 	}
-	for _, other := range slices.Concat(k.Registry.VotesFrom(wire.PartiesHash(parties), first.At)) { // it takes a member's vote that covers no more
-		isOfMember := len(wire.Without(k.Registry.Approvers(other), absent...)) > 0
+	for _, other := range slices.Concat(k.registry.VotesFrom(wire.PartiesHash(parties), first.At)) { // it takes a member's vote that covers no more
+		isOfMember := len(wire.Without(k.registry.Approvers(other), absent...)) > 0
 		if last := slices.Index(run, other.Decision.Span.Last); last >= 0 && !other.Decision.IsWide() && isOfMember && !offer.joins {
 			run = run[:last+1]
 		}
@@ -106,7 +106,7 @@ func (k *Keeper) narrowOffer(parties, absent []string, head uint64) (*voidOffer,
 // firstRun returns a group's first waiting steps that lack something, or that come no later than a position.
 func (k *Keeper) firstRun(parties []string, through wire.Position) (first statedb.Waiting, run []wire.Position, err error) {
 	var nextChange wire.Position
-	err = k.Store.EachWaiting(wire.PartiesHash(parties), func(w statedb.Waiting) bool {
+	err = k.store.EachWaiting(wire.PartiesHash(parties), func(w statedb.Waiting) bool {
 		// A narrow vote would void a change that lies within it, even one that does not wait in this group.
 		if !k.mayVoid(w, parties, through) || len(run) > 0 && nextChange < w.At {
 			return false
@@ -115,7 +115,7 @@ func (k *Keeper) firstRun(parties []string, through wire.Position) (first stated
 			first = w
 		}
 		if len(run) == 1 || w.At == nextChange {
-			nextChange = k.Registry.NextChange(parties, w.At)
+			nextChange = k.registry.NextChange(parties, w.At)
 		}
 		return len(run) < maxVoided
 	})
@@ -136,8 +136,8 @@ func (k *Keeper) mayVoid(w statedb.Waiting, parties []string, through wire.Posit
 func (k *Keeper) wideOffer(parties, absent []string, head uint64, joinsNarrow bool) (*voidOffer, error) {
 	group, offer := wire.PartiesHash(parties), &voidOffer{IsWide: true}
 	var span wire.Span
-	cutoff, needsNarrow, isFirst, passed := k.Registry.Standing(group).Cutoff, joinsNarrow, true, 0
-	err := k.Store.EachWaiting(group, func(w statedb.Waiting) bool {
+	cutoff, needsNarrow, isFirst, passed := k.registry.Standing(group).Cutoff, joinsNarrow, true, 0
+	err := k.store.EachWaiting(group, func(w statedb.Waiting) bool {
 		switch isFinal := w.At.IsTransaction() && w.At.Block() > cutoff; {
 		case w.Cause == statedb.CauseVote && span.First == 0 && !isFirst:
 			// The node withdraws that vote only when the group has got there. A wide vote replaces it, and must not wait for that.
@@ -174,9 +174,9 @@ func (k *Keeper) wideOffer(parties, absent []string, head uint64, joinsNarrow bo
 // asked, so it has to join that one.
 func (k *Keeper) voteToJoin(parties, absent []string, first wire.Position, isWide bool) *wire.Motion {
 	others := wire.Without(parties, slices.Concat(absent, k.manager.LastIdentity().Keys)...)
-	_, ended := k.Registry.VotesFrom(wire.PartiesHash(parties), first)
+	_, ended := k.registry.VotesFrom(wire.PartiesHash(parties), first)
 	for _, m := range ended {
-		if m.Decision.IsWide() == isWide && len(others) > 0 && wire.IsSubset(others, k.Registry.Approvers(m)) {
+		if m.Decision.IsWide() == isWide && len(others) > 0 && wire.IsSubset(others, k.registry.Approvers(m)) {
 			return m
 		}
 	}

@@ -25,7 +25,7 @@ type blockRun struct {
 	chain    *evm.Chain
 	machine  *evm.Machine
 	manager  *tm.Client
-	held     holds          // by the steps before the present one
+	held     Holds          // by the steps before the present one
 	changing waitingChanges // among those steps
 	ballots  map[common.Hash]statedb.Ballot
 	tracers  map[common.Hash]*tracing.Hooks // by marker; those that were used are deleted
@@ -36,7 +36,7 @@ func (l *Ledger) newRun(ctx context.Context, c *evm.Chain, before *statedb.State
 	l.lock.RLock()
 	defer l.lock.RUnlock()
 	changing := slices.DeleteFunc(slices.Clone(l.changing), func(h FirstWait) bool { return h.At.Block() >= b.Number() })
-	held := holds{}
+	held := Holds{}
 	for group, h := range l.holds {
 		if h.At.Block() < b.Number() {
 			held[group] = h

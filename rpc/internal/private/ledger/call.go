@@ -67,7 +67,7 @@ func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint6
 
 // waits is what a node waits for at one moment. A call has the state of its start, so it is refused even if a wait ends while it runs.
 type waits struct {
-	holds    holds
+	holds    Holds
 	changing waitingChanges
 	notices  []statedb.Notice
 }
@@ -128,7 +128,7 @@ func (r *Reader) judgeNoticedReads(g *evm.Overlay, block uint64, notices []state
 }
 
 // judgeWider refuses if a group that has at least some parties is held or stopped. It may then have contracts that this node lacks.
-func (r *Reader) judgeWider(parties []string, block uint64, held holds) error {
+func (r *Reader) judgeWider(parties []string, block uint64, held Holds) error {
 	if wider, isHeld := held.First(block, parties); isHeld {
 		return r.agreement.ErrHeld(wider)
 	}

@@ -15,7 +15,7 @@ import (
 // The state shows only the chain ids that groups have now. This file finds those that a change or a checkpoint may still give.
 
 // CheckMayMove refuses to move a group whose chain id belongs to another group, or may. The new parties' claim would look like a good one.
-func (i inspection) CheckMayMove(p *wire.Proposal) error {
+func (i Inspection) CheckMayMove(p *wire.Proposal) error {
 	g, groupErr := i.State.Group(wire.PartiesHash(p.Before))
 	claim, claimErr := i.Changing.claimOf(&i.of.Registry, i.State, p.Before)
 	hasLost, err := i.of.Registry.HasLost(i.State, g)
@@ -28,14 +28,14 @@ func (i inspection) CheckMayMove(p *wire.Proposal) error {
 }
 
 // MayBringElsewhere reports whether a change that waits may give an origin's chain id to a group of this node without some parties' say.
-func (i inspection) MayBringElsewhere(origin common.Hash, parties []string) bool {
+func (i Inspection) MayBringElsewhere(origin common.Hash, parties []string) bool {
 	return slices.ContainsFunc(i.Changing, func(change FirstWait) bool {
 		return !change.IsNotice() && !change.Concerns(parties) && i.of.Registry.MayBring(change.Waiting, origin)
 	})
 }
 
 // CheckCheckpoints fails while a checkpoint that has not run may give its group an origin's chain id, which no other must get meanwhile.
-func (i inspection) CheckCheckpoints(origin common.Hash) error {
+func (i Inspection) CheckCheckpoints(origin common.Hash) error {
 	for group, h := range i.Holds {
 		if !i.of.awaitsCheckpoint(group, h) {
 			continue
@@ -56,7 +56,7 @@ type Promise struct {
 }
 
 // Promises returns the promises of an origin's chain id to groups with one of some keys.
-func (i inspection) Promises(own []string, origin common.Hash) (all []Promise, _ error) {
+func (i Inspection) Promises(own []string, origin common.Hash) (all []Promise, _ error) {
 	for address, p := range i.Extensions {
 		if !p.IsTagged || !p.MovesGroup() {
 			continue

@@ -72,8 +72,8 @@ type FirstWait struct {
 	Since   time.Time
 }
 
-// holds has the groups that are held. The ledger replaces the map, and never changes it.
-type holds map[common.Hash]FirstWait
+// Holds has the groups that are held. The ledger replaces the map, and never changes it.
+type Holds map[common.Hash]FirstWait
 
 // Covers reports whether the group's state after a block is unknown.
 func (h FirstWait) Covers(block uint64) bool {
@@ -81,7 +81,7 @@ func (h FirstWait) Covers(block uint64) bool {
 }
 
 // First returns the earliest hold that covers a block, among the groups that have at least these parties.
-func (all holds) First(block uint64, parties []string) (first FirstWait, ok bool) {
+func (all Holds) First(block uint64, parties []string) (first FirstWait, ok bool) {
 	for _, h := range all {
 		if h.Covers(block) && wire.IsSubset(parties, h.Parties) && (!ok || h.At < first.At) {
 			first, ok = h, true
@@ -90,7 +90,7 @@ func (all holds) First(block uint64, parties []string) (first FirstWait, ok bool
 	return first, ok
 }
 
-func (l *Ledger) CurrentHolds() holds {
+func (l *Ledger) CurrentHolds() Holds {
 	l.lock.RLock()
 	defer l.lock.RUnlock()
 	return l.holds
@@ -135,7 +135,7 @@ func (l *Ledger) loadHolds() error {
 	if err != nil {
 		return err
 	}
-	found, state := holds{}, l.Store.StateAt(l.Head.Number)
+	found, state := Holds{}, l.Store.StateAt(l.Head.Number)
 	for group, step := range firsts {
 		parties, err := state.Parties(group)
 		if err != nil {

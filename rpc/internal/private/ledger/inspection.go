@@ -10,24 +10,24 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// An inspection is the ledger as it is at its head. No block becomes visible while one lasts, so it must be short.
-type inspection struct {
+// An Inspection is the ledger as it is at its head. No block becomes visible while one lasts, so it must be short.
+type Inspection struct {
 	*statedb.Directory
 	State    *statedb.State
-	Holds    holds
+	Holds    Holds
 	Changing waitingChanges
 
 	of *Ledger
 }
 
-// Inspect returns an inspection, which lasts until done is called.
-func (l *Ledger) Inspect() (_ inspection, done func()) {
+// Inspect returns an Inspection, which lasts until done is called.
+func (l *Ledger) Inspect() (_ Inspection, done func()) {
 	l.lock.RLock()
 	return l.inspectLocked(), l.lock.RUnlock
 }
 
-func (l *Ledger) inspectLocked() inspection {
-	return inspection{&l.Directory, l.Store.StateAt(l.Head.Number), l.holds, l.changing, l}
+func (l *Ledger) inspectLocked() Inspection {
+	return Inspection{&l.Directory, l.Store.StateAt(l.Head.Number), l.holds, l.changing, l}
 }
 
 // BetweenBlocks calls a function while no block runs.
@@ -37,17 +37,17 @@ func (l *Ledger) BetweenBlocks(do func()) {
 	do()
 }
 
-func (i inspection) IsHeld(contract common.Address) bool {
+func (i Inspection) IsHeld(contract common.Address) bool {
 	_, isHeld := i.of.holdOf(contract, i.State.Block)
 	return isHeld
 }
 
 // JudgeServed refuses if the guard has stopped a group.
-func (i inspection) JudgeServed(group common.Hash) error { return i.of.judgeServed(group) }
+func (i Inspection) JudgeServed(group common.Hash) error { return i.of.judgeServed(group) }
 
 // IsUnderWayUntagged reports whether a change without tags may still take effect. Any member can forge an approved one whose state
 // never comes, so that counts only until one of its voters has left the network, or its new parties are final.
-func (i inspection) IsUnderWayUntagged(address common.Address, identity *tm.Identity) (bool, error) {
+func (i Inspection) IsUnderWayUntagged(address common.Address, identity *tm.Identity) (bool, error) {
 	p := i.of.Extensions[address]
 	if p.IsTagged {
 		return false, nil
@@ -68,7 +68,7 @@ const (
 )
 
 // ChangeState returns the state of a party change.
-func (i inspection) ChangeState(address common.Address, identity *tm.Identity) (string, error) {
+func (i Inspection) ChangeState(address common.Address, identity *tm.Identity) (string, error) {
 	l, state := i.of, i.State
 	p := l.Extensions[address]
 	outcome, err := state.Slot(address, statedb.OutcomeSlot)

@@ -36,7 +36,7 @@ type Ledger struct {
 	lock sync.RWMutex // guards the fields below, and is held while blocks are undone
 	Head statedb.Head
 	statedb.Directory
-	holds    holds
+	holds    Holds
 	changing waitingChanges
 	present  uint64        // geth's latest block
 	synced   bool          // see Status.Syncing
