@@ -162,9 +162,9 @@ func (x *Executor) Advance(ctx context.Context) error {
 	}
 	// geth may have come back to the tip's height on another chain. The gate opens at that height, so this comes first.
 	if x.present < x.tip.Number && x.tip.Number <= present && x.tip.Hash != (common.Hash{}) {
-		if header, err := evm.HeaderAt(ctx, x.geth, x.tip.Number); err != nil {
+		if isSame, err := x.isOnChain(ctx, x.tip.Number, x.tip.Hash); err != nil {
 			return fmt.Errorf("geth: %w", err)
-		} else if header.Hash() != x.tip.Hash {
+		} else if !isSame {
 			return x.leaveFork(ctx, present)
 		}
 	}
@@ -264,17 +264,19 @@ func (x *Executor) prefetch(ctx context.Context, at statedb.Head, until uint64) 
 	return bundles
 }
 
+// isOnChain reports whether geth's block with a number has a hash. Otherwise the chain has been replaced.
+func (x *Executor) isOnChain(ctx context.Context, block uint64, hash common.Hash) (bool, error) {
+	header, err := evm.HeaderAt(ctx, x.geth, block)
+	return err == nil && header.Hash() == hash, err
+}
+
 // leaveFork rolls back to the last block with private transactions that is on geth's chain.
 func (x *Executor) leaveFork(ctx context.Context, present uint64) error {
 	isLatest, last := true, uint64(0)
 	err := x.Store.RecordsBackFrom(min(x.Head.Number, present), func(block uint64, found *statedb.StoredBlock) (bool, error) {
-		header, err := evm.HeaderAt(ctx, x.geth, block)
-		if err != nil {
-			return false, err
-		}
-		if header.Hash() == found.Hash {
+		if isSame, err := x.isOnChain(ctx, block, found.Hash); isSame || err != nil {
 			last = block
-			return false, nil
+			return false, err
 		}
 		isLatest = false
 		return true, nil

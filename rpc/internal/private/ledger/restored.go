@@ -93,13 +93,8 @@ func (x *Executor) undoForNewKeys(ctx context.Context) error {
 	} else if identity, err := x.Manager.Identity(ctx); err != nil || wire.IsSubset(identity.Keys, outdated) {
 		return err
 	}
-	changed, err := x.undo(0, true)
-	if err != nil {
+	if err := x.rollBack(0, true); err != nil {
 		return err
-	}
-	x.Agreement.undone(0, changed)
-	if err := x.forgetDecisions(0); err != nil {
-		return evm.Fatal{Cause: err} // the registry may differ from the store
 	}
 	return x.Store.ForgetOutdatedKeys()
 }

@@ -170,14 +170,10 @@ func (x *Executor) noteChecked(to statedb.Head) error {
 
 // forgetReplacedBlocks finds out whether the chain was replaced while the private state was being built again.
 func (x *Executor) forgetReplacedBlocks(ctx context.Context) error {
-	isOnChain := func(block uint64, hash common.Hash) (bool, error) {
-		header, err := evm.HeaderAt(ctx, x.geth, block)
-		return err == nil && header.Hash() == hash, err
-	}
-	if isSame, err := isOnChain(x.lastServed.Number, x.lastServed.Hash); isSame || err != nil || x.lastServed.Hash == (common.Hash{}) {
+	if isSame, err := x.isOnChain(ctx, x.lastServed.Number, x.lastServed.Hash); isSame || err != nil || x.lastServed.Hash == (common.Hash{}) {
 		return err
 	}
-	last, err := x.Journal.LastMatch(isOnChain)
+	last, err := x.Journal.LastMatch(func(block uint64, hash common.Hash) (bool, error) { return x.isOnChain(ctx, block, hash) })
 	if err != nil {
 		return err
 	} else if err := x.promiseLostVotes(ctx, last); err != nil {

@@ -92,3 +92,32 @@ func (c committed) SumAt(contract common.Address, block uint64) (*Sum, error) {
 	}
 	return total, nil
 }
+
+// sumsOf is like SumAt for some contracts, and counts the state's changes too. The state need not have a store.
+func (s *State) sumsOf(contracts []common.Address) (sums map[common.Address]*Sum, err error) {
+	sums = make(map[common.Address]*Sum, len(contracts))
+	for _, contract := range contracts {
+		if s.from == nil {
+			sums[contract] = new(Sum)
+		} else if sums[contract], err = s.SumAt(contract, s.Block); err != nil {
+			return nil, err
+		}
+	}
+	for changed, value := range s.changes {
+		key := []byte(changed)
+		if !isContractKey(key) {
+			continue
+		}
+		contract, part := contractOf(key)
+		var before []byte
+		if sums[contract] == nil {
+			continue
+		} else if s.from != nil {
+			if before, err = readAt(s.from, key, s.Block); err != nil {
+				return nil, err
+			}
+		}
+		sums[contract].Replace(part, before, value)
+	}
+	return sums, nil
+}

@@ -116,34 +116,22 @@ func (h *Handover) DigestOfOwnCopy(running *State, own []string) (digest common.
 	if isApplied, err := state.ApplyOwnCopy(h.Proposal, h.Address, own); !isApplied || err != nil {
 		return digest, err
 	}
-	sums := map[common.Address]*Sum{}
-	for _, contract := range h.Contracts {
-		var err error
-		if sums[contract], err = state.SumAt(contract, state.Block); err != nil {
-			return digest, err
-		}
-	}
-	for changed, value := range state.changes {
-		if !isContractKey([]byte(changed)) {
-			continue
-		} else if contract, part := contractOf([]byte(changed)); h.Names(contract) {
-			before, err := readAt(state.from, []byte(changed), state.Block)
-			if err != nil {
-				return digest, err
-			}
-			sums[contract].Replace(part, before, value)
-		}
-	}
-	nonces, err := h.nonces(&state)
-	return Snapshot{State: h.combineSums(sums, nonces)}.Digest(), err
+	nonces, nonceErr := h.nonces(&state)
+	digest, err := h.digestOfValues(&state, nonces)
+	return Snapshot{State: digest}.Digest(), errors.Join(nonceErr, err)
 }
 
-func (h *Handover) combineSums(sums map[common.Address]*Sum, nonces []AccountNonce) common.Hash {
+// digestOfValues is like Digest for a state with changes, whose digests are not stored. It adds up all values of the contracts.
+func (h *Handover) digestOfValues(state *State, nonces []AccountNonce) (common.Hash, error) {
+	sums, err := state.sumsOf(h.Contracts)
+	if err != nil {
+		return common.Hash{}, err
+	}
 	digests := make([]common.Hash, len(h.Contracts))
 	for i, contract := range h.Contracts {
 		digests[i] = sums[contract].Digest(contract)
 	}
-	return h.combine(digests, nonces)
+	return h.combine(digests, nonces), nil
 }
 
 // nonces returns the nonces that are handed over with the contracts.

@@ -56,18 +56,13 @@ func (s *State) AddPart(part *StatePart, parties common.Hash) {
 
 // DigestOf returns the digest of a received state, or zero if a contract lacks its account.
 func (t *Takeover) DigestOf(received *State) common.Hash {
-	sums := map[common.Address]*Sum{}
 	for _, contract := range t.Contracts {
 		if received.changes[string(keyOf(accountKey, contract[:]))] == nil {
 			return common.Hash{}
 		}
-		sums[contract] = new(Sum)
 	}
-	for key, value := range received.changes {
-		contract, part := contractOf([]byte(key))
-		sums[contract].Replace(part, nil, value)
-	}
-	return t.combineSums(sums, t.receivedNonces)
+	digest, _ := t.digestOfValues(received, t.receivedNonces) // without a store, nothing can fail
+	return digest
 }
 
 // Adopt completes the change with the contracts that were received.
