@@ -140,15 +140,13 @@ func (k *Keeper) checkNotTaken(p *wire.Proposal) error {
 			return err
 		}
 	}
-	state, done := k.LatestState()
+	now, done := k.Inspect()
 	defer done()
-	return k.registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
-		isGone := k.Changes.isSuperseded(parties, p) || isAbandoned(identity, g, parties, k.Size(g.Parties))
-		if !p.Concerns(parties) && !isGone {
-			return localError{fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(parties))}
-		}
-		return nil
-	})
+	others, err := k.firstRival(now, p.Group, p.Contracts, func(r rival) bool { return r.blocksDecision(p) })
+	if others != nil {
+		return localError{fmt.Errorf("the change claims the chain id of %s", tm.JoinWithAnd(others))}
+	}
+	return err
 }
 
 // awaitsSnapshot reports whether a member still needs the state of a change's contracts.

@@ -15,7 +15,7 @@ import (
 )
 
 // A node approves and signs nothing that would give one chain id to two of its groups, as far as it knows. If that happens all the same,
-// statedb/tenure.go decides between them.
+// statedb/chain_id.go decides between them.
 
 // checkOwnsChainID lets a present party refuse to move a chain id that is not surely its group's.
 func (c *Changes) checkOwnsChainID(identity *tm.Identity, p *wire.Proposal) error {
@@ -48,14 +48,13 @@ func (c *Changes) checkMove(identity *tm.Identity, p *wire.Proposal) error {
 		}
 	}
 	// A new party cannot check the origin, but it can tell if that belongs to one of its own groups.
-	state, done := c.LatestState()
+	now, done := c.Inspect()
 	defer done()
-	return c.registry.EachClaimant(state, identity.Keys, p.Group, func(g statedb.Lineage, parties []string) error {
-		if g != statedb.GroupBefore(p) && !c.isSuperseded(parties, p) {
-			return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(parties))
-		}
-		return nil
-	})
+	others, err := c.firstRival(now, p.Group, p.Contracts, func(r rival) bool { return r.blocksApproval(p) })
+	if others != nil {
+		return fmt.Errorf("the proposal claims the chain id of %s", tm.JoinWithAnd(others))
+	}
+	return err
 }
 
 // checkUnclaimed refuses to open a group whose chain id a dishonest member has given to other parties, with a change that this node
@@ -84,14 +83,12 @@ func (c *Changes) checkUnclaimed(identity *tm.Identity, parties []string) error 
 			return errClaimed
 		}
 	}
-	err = cmp.Or(err, promiseErr, now.CheckCheckpoints(own.Origin))
-	return cmp.Or(err, c.registry.EachClaimant(now.State, identity.Keys, own.Origin, func(g statedb.Lineage, others []string) error {
-		if g != own && !isAbandoned(identity, g, others, now.Sizes[g.Parties]) {
-			return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
-				"remove it from that group's contracts with --new-chain-id", chainID)
-		}
-		return nil
-	}))
+	others, rivalErr := c.firstRival(now, own.Origin, nil, func(r rival) bool { return r.blocksOpening(own) })
+	if err = cmp.Or(err, promiseErr, now.CheckCheckpoints(own.Origin), rivalErr); err != nil || others == nil {
+		return err
+	}
+	return fmt.Errorf("another group of this node has got the chain id %v by a change: deny the member that proposed it, and "+
+		"remove it from that group's contracts with --new-chain-id", chainID)
 }
 
 // wasClaimed reports whether a change with tags has ever claimed the first chain id of a group for other parties.
@@ -100,22 +97,6 @@ func (k *Keeper) wasClaimed(parties []string) bool {
 		p := k.ProposalAt(&d.Content().Proposal)
 		return p != nil && p.MovesGroup() && !p.Concerns(parties) && k.registry.IsSameChain(p.Group, wire.PartiesHash(parties))
 	})
-}
-
-// isSuperseded reports whether this node's copy of a group may be outdated, so that a change can bring its chain id back. That is so if
-// the group may have removed this node, and has no contracts or one of the change's.
-func (c *Changes) isSuperseded(parties []string, p *wire.Proposal) bool {
-	isOfGroup := func(contract common.Address) bool {
-		present, _ := c.Contract(contract)
-		return slices.Equal(present, parties)
-	}
-	return c.MayHaveMissedRemoval(parties) && (c.Size(wire.PartiesHash(parties)) == 0 || slices.ContainsFunc(p.Contracts, isOfGroup))
-}
-
-// isAbandoned reports whether a group may have got its chain id by a false claim, and is of no use any more. It then need not keep
-// that id from others.
-func isAbandoned(identity *tm.Identity, g statedb.Lineage, parties []string, contracts int) bool {
-	return g.Origin != g.Parties && contracts == 0 && len(identity.Departed(parties)) > 0
 }
 
 // checkNotPromised refuses the claim of a chain id that another change will give to its former parties, or a checkpoint may.
@@ -142,8 +123,8 @@ func (k *Keeper) checkNoCollision(p *wire.Proposal, address common.Address) erro
 	}
 	left := statedb.GroupLeftBehind(p, address)
 	now, release := k.Inspect()
+	defer release()
 	promises, err := now.Promises(identity.Keys, left.Origin)
-	release()
 	for _, other := range promises {
 		if other.Address != address && wire.Overlaps(identity.Keys, p.Before) {
 			return fmt.Errorf("the approved change %v claims the chain id that this one leaves behind: propose it again", other.Address)
@@ -152,12 +133,10 @@ func (k *Keeper) checkNoCollision(p *wire.Proposal, address common.Address) erro
 	if err != nil {
 		return err
 	}
-	state, done := k.LatestState()
-	defer done()
 	taken := []uint64{statedb.GroupAfter(p).FirstNonce(network), left.FirstNonce(network)}
-	return state.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
+	return now.State.EachGroup(identity.Keys, func(g statedb.Lineage, parties []string) error {
 		collides := slices.Contains(taken, g.FirstNonce(network)) || k.registry.IsSameChain(g.Origin, left.Origin)
-		if collides && g.Origin != p.Group && !p.Concerns(parties) && !k.Changes.isSuperseded(parties, p) {
+		if collides && g.Origin != p.Group && !p.Concerns(parties) && !k.rivalIn(now, g, parties, p.Contracts).isSuperseded() {
 			return fmt.Errorf("the change would share its nonces or a chain id with %s: propose it again with --new-chain-id",
 				tm.JoinWithAnd(parties))
 		}

@@ -252,7 +252,7 @@ func (k *Keeper) checkNoneLeaving(contracts []common.Address, block uint64) erro
 	now, done := k.Inspect()
 	defer done()
 	for _, change := range now.Changing {
-		if change.Covers(block) && wire.Overlaps(own, change.Before) && (change.LacksText() || slices.ContainsFunc(contracts, change.Names)) {
+		if change.Covers(block) && wire.Overlaps(own, change.Before) && change.MayName(contracts...) {
 			return fmt.Errorf("the change of parties in %v has to end first: if %s never hand it over, deny them until it has ended",
 				change.Transaction, k.manager.ListNames(wire.Without(change.Before, own...)))
 		}

@@ -9,6 +9,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // maxVoided is the number of transactions that one vote covers, unless it is wide.
@@ -108,7 +109,7 @@ func (k *Keeper) firstRun(parties []string, through wire.Position) (first stated
 	var nextChange wire.Position
 	err = k.store.EachWaiting(wire.PartiesHash(parties), func(w statedb.Waiting) bool {
 		// A narrow vote would void a change that lies within it, even one that does not wait in this group.
-		if !k.mayVoid(w, parties, through) || len(run) > 0 && nextChange < w.At {
+		if !mayVoid(w, parties, through, k.manager.LastIdentity()) || len(run) > 0 && nextChange < w.At {
 			return false
 		}
 		if run = append(run, w.At); len(run) == 1 {
@@ -124,10 +125,13 @@ func (k *Keeper) firstRun(parties []string, through wire.Position) (first stated
 
 // mayVoid reports whether a narrow vote of some parties may cover a step. The other parties of a change do not see that vote, and
 // go on with a change whose text they have. So a handover ends without its state only once those that leave are no members.
-func (k *Keeper) mayVoid(w statedb.Waiting, parties []string, through wire.Position) bool {
+//
+// Say that the bank hands a bond over to the insurer and leaves, in block 20. If the insurer could void that while it waits for the state,
+// neither would have the bond.
+func mayVoid(w statedb.Waiting, parties []string, through wire.Position, identity *tm.Identity) bool {
 	others := wire.Without(wire.Union(w.Before, w.After), parties...)
 	if w.Cause == statedb.CauseState {
-		return !slices.ContainsFunc(others, k.manager.LastIdentity().IsMember)
+		return !slices.ContainsFunc(others, identity.IsMember)
 	}
 	return w.Lacks() || w.At <= through && len(others) == 0
 }

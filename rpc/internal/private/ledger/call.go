@@ -65,22 +65,21 @@ func (r *Reader) TraceCall(ctx context.Context, t *wire.Transaction, block uint6
 	return result, nil
 }
 
-// waits is what a node waits for at one moment. A call has the state of its start, so it is refused even if a wait ends while it runs.
-type waits struct {
-	holds    Holds
-	changing waitingChanges
-	notices  []statedb.Notice
+// moment is what a node waits for when a call starts. The call has that state, so it is refused even if a wait ends while it runs.
+type moment struct {
+	waits
+	notices []statedb.Notice
 }
 
-func (r *Reader) presentWaits() waits {
+func (r *Reader) presentWaits() moment {
 	notices := r.Registry.NoticesFor(r.manager.LastIdentity())
 	r.lock.RLock()
 	defer r.lock.RUnlock()
-	return waits{r.holds, r.changing, notices}
+	return moment{r.waits, notices}
 }
 
 // judgeReads applies the gate to the contracts that a call has used, which are known only afterwards.
-func (r *Reader) judgeReads(g *evm.Overlay, block uint64, began waits) error {
+func (r *Reader) judgeReads(g *evm.Overlay, block uint64, began moment) error {
 	t := g.View.Tx
 	doubt := r.judgeWider(t.Parties, block, began.holds)
 	var used []common.Address

@@ -34,25 +34,33 @@ func (all waitingChanges) MayTake(a common.Address, t *wire.Transaction) bool {
 // HaveBefore reports whether one of the changes before a position names a contract of a proposal, or may.
 func (all waitingChanges) HaveBefore(at wire.Position, p *wire.Proposal) bool {
 	return slices.ContainsFunc(all, func(change FirstWait) bool {
-		return change.At < at && (change.LacksText() || slices.ContainsFunc(p.Contracts, change.Names))
+		return change.At < at && change.MayName(p.Contracts...)
 	})
 }
 
 // mayBringBack reports whether one of the changes before a position may give a contract to some parties, or leave it with them.
 func (all waitingChanges) mayBringBack(at wire.Position, contract common.Address, parties []string) bool {
 	return slices.ContainsFunc(all, func(change FirstWait) bool {
-		return change.At < at && change.Concerns(parties) && (change.LacksText() || change.Names(contract))
+		return change.At < at && change.Concerns(parties) && change.MayName(contract)
 	})
+}
+
+// copyAt describes what this node has at an address. The caller holds the lock.
+func (l *Ledger) copyAt(a common.Address) ownCopy {
+	parties, isKnown := l.Contracts[a]
+	return ownCopy{address: a, parties: parties, hasLeft: l.Left[a], isFinal: isKnown && l.hasFinalCopy(a)}
 }
 
 // changeOf returns the waiting change that hides an address after a block. The caller holds the lock.
 func (l *Ledger) changeOf(a common.Address, block uint64) (FirstWait, bool) {
-	for _, change := range l.changing {
-		if change.Covers(block) && change.Names(a) && (change.MayReplace(l.Contracts[a]) || !change.IsNotice() && !l.hasFinalCopy(a)) {
-			return change, true
-		}
+	if !l.changing.name(a) {
+		return FirstWait{}, false
 	}
-	return FirstWait{}, false
+	return l.replacing(l.copyAt(a), block)
+}
+
+func (all waitingChanges) name(a common.Address) bool {
+	return slices.ContainsFunc(all, func(change FirstWait) bool { return change.Names(a) })
 }
 
 // waitingAt returns the step at a position if it waits. The caller holds the lock.
@@ -102,31 +110,16 @@ func (l *Ledger) waitingChanges() waitingChanges {
 	return l.changing
 }
 
-// holdOf returns the hold that hides an address after a block. A missing payload may create any contract. A decision that has
-// not run may replace any copy but a final one, and payloads without tags make such changes by themselves. The caller holds the lock.
+// holdOf returns the step that hides an address after a block; see waits.hidingAddress. The caller holds the lock.
 func (l *Ledger) holdOf(a common.Address, block uint64) (FirstWait, bool) {
-	if change, isWaiting := l.changeOf(a, block); isWaiting {
-		return change, true
+	if len(l.holds) == 0 {
+		return l.changeOf(a, block)
 	}
-	parties, isKnown := l.Contracts[a]
-	if len(l.holds) == 0 || !isKnown {
-		return l.holds.First(block, nil)
-	} else if h := l.holds[wire.PartiesHash(parties)]; !l.Left[a] && h.Covers(block) || l.hasFinalCopy(a) {
-		return h, h.Covers(block)
-	}
-	for _, change := range l.changing {
-		if change.LacksText() && change.Covers(block) {
-			return change, true
-		}
-	}
-	for group, h := range l.holds {
-		g := l.Registry.Standing(group)
+	return l.hidingAddress(l.copyAt(a), block, func(group common.Hash, h FirstWait) bool {
+		g := l.Registry.Standing(group) // payloads without tags change parties by themselves
 		mayReturn := l.Left[a] && !g.NeedsTagsIn(h.At.Block()) && (g.IsFinal() || !l.Journal.IsTagsOnly.Load())
-		if h.Covers(block) && (mayReturn || l.mayGetByCheckpoint(group, h, a)) {
-			return h, true
-		}
-	}
-	return FirstWait{}, false
+		return mayReturn || l.mayGetByCheckpoint(group, h, a)
+	})
 }
 
 // loadHolds reads the first waiting step of each group, and the changes that wait. The caller holds the lock.

@@ -14,6 +14,9 @@ import (
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 
+// This file collects the facts for each part of a request's scope. The rules that weigh them read nothing: judge_heights.go says whether a
+// block has run, judge_waits.go what a waiting step hides, and judge_losses.go what a restore has lost.
+
 // Judge applies the gate's rules; see [Guarded].
 func (a *Agreement) Judge(block uint64, scope Scope) error {
 	if err := a.judgeLedger(block, scope); err != nil || scope.Change == nil {
@@ -25,7 +28,7 @@ func (a *Agreement) Judge(block uint64, scope Scope) error {
 func (a *Agreement) judgeLedger(block uint64, scope Scope) error {
 	a.rLockAll()
 	defer a.rUnlockAll()
-	err := a.judgeProgress(block)
+	err := a.heights().judge(block, a.problem)
 	if err == nil && scope.OnlyNonces {
 		err = a.judgeParties(scope.Parties, block)
 	} else if err == nil && scope.Parties != nil {
@@ -35,7 +38,7 @@ func (a *Agreement) judgeLedger(block uint64, scope Scope) error {
 		err = a.judgeShown(wire.PartiesHash(scope.ShownBy), scope.Addresses, block)
 	}
 	if err == nil && scope.Change != nil {
-		err = a.judgeChanges(block, scope.Change.selects)
+		err = a.refuseFor(a.hidingChanges(block, scope.Change.selects))
 	}
 	if err == nil && scope.WholeChain {
 		err = a.judgeFormerHolders(scope.Parties, block)
@@ -150,26 +153,16 @@ func (l *Ledger) hasNewHold() bool {
 
 // The caller of the following methods holds the locks.
 
-var errFetching = refusal(ReasonSyncing,
-	"this node is behind with its private contracts, and fetches transactions from the other parties: try again in a moment")
-
-func (a *Agreement) judgeProgress(block uint64) error {
-	needed := a.needed(block)
-	switch {
-	case a.hasRun(block):
-		return nil
-	case a.problem != nil:
-		return refusal(ReasonFailed, "private transactions stopped at block %d: %s", a.Head.Number, a.problem)
-	case a.present < a.needed(0):
-		return refusal(ReasonSyncing, "this node has %d of the %d blocks that it had before: try again in a moment", a.present, a.needed(0))
-	case a.Head.Number >= needed:
-		return errFetching
-	}
-	return refusal(ReasonSyncing, "private transactions have run up to block %d of %d: try again in a moment", a.Head.Number, needed)
-}
-
 func (a *Agreement) ErrHeld(h FirstWait) error {
 	return refusal(ReasonHeld, "this node is behind: %s; see `quorumkit status`", a.Describe(h))
+}
+
+// refuseFor turns an answer of [waits] into one of the gate.
+func (a *Agreement) refuseFor(h FirstWait, isHidden bool) error {
+	if !isHidden {
+		return nil
+	}
+	return a.ErrHeld(h)
 }
 
 // judgeParties refuses while a payload of some parties is missing, or may be.
@@ -236,27 +229,13 @@ func (a *Agreement) judgeTransactions(tx *common.Hash, block uint64) error {
 	if err != nil {
 		return err
 	}
-	for _, w := range found.waiting {
-		if w.At.IsTransaction() && (tx == nil || w.Transaction == *tx) {
-			return a.ErrHeld(a.holds[w.Groups[0]])
-		}
-	}
 	var receipt *wire.Receipt
-	judged := maps.Values(found.receipts)
 	if tx != nil {
 		receipt = found.receipts[*tx]
-		judged = slices.Values([]*wire.Receipt{cmp.Or(receipt, new(wire.Receipt))})
-	}
-	for r := range judged { // the store has a late result before the guard has seen it, and the hold ends only then
-		if h := a.holds[r.Group]; h.At != 0 && h.At <= wire.PositionOf(block, int(r.Index)) {
-			return a.ErrHeld(h)
-		}
 	}
 	wasFinal := receipt != nil && a.Registry.Standing(receipt.Group).IsFinalAfter(block)
-	for _, h := range a.holds {
-		if h.HoldsPast && block <= h.At.Block() && !wasFinal {
-			return a.ErrHeld(h)
-		}
+	if err := a.refuseFor(a.hidingResults(found, block, tx, wasFinal)); err != nil {
+		return err
 	}
 	if receipt == nil {
 		return cmp.Or(a.judgeLostReceipts(block), a.checkComplete(a.mayHaveUntagged()))

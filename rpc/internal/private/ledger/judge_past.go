@@ -37,21 +37,6 @@ func (f *ChangeFilter) selects(change statedb.Waiting) bool {
 	return (change.Origin != common.Hash{} || change.LacksText()) && (f.parties == nil || change.Concerns(f.parties))
 }
 
-// judgeChanges refuses while one of some changes waits. It hides the blocks from its own on, and those in which its former group is
-// held.
-func (a *Agreement) judgeChanges(block uint64, selects func(statedb.Waiting) bool) error {
-	for _, change := range a.changing {
-		if !selects(change.Waiting) {
-			continue
-		} else if h := a.holds[wire.PartiesHash(change.Before)]; h.Covers(block) && h.At <= change.At {
-			return a.ErrHeld(h)
-		} else if change.Covers(block) {
-			return a.ErrHeld(change)
-		}
-	}
-	return nil
-}
-
 // judgeFormerHolders refuses while a group that has had the chain id of some parties before them is held, or one that may have.
 func (a *Agreement) judgeFormerHolders(parties []string, block uint64) error {
 	if len(a.holds)+len(a.changing) == 0 {
@@ -61,19 +46,8 @@ func (a *Agreement) judgeFormerHolders(parties []string, block uint64) error {
 	if err != nil {
 		return err
 	}
-	for i, former := range tenures[1:] {
-		if h := a.holds[former.Group]; h.Covers(min(block, former.Until, tenures[i].After)) {
-			return a.ErrHeld(h)
-		}
-	}
-	return a.judgeChanges(block, func(change statedb.Waiting) bool {
-		// A notice can name any chain id. If its group has got this one in a change that waits too, that change counts.
-		wasHolder := func(t statedb.Tenure) bool {
-			return t.Group == wire.PartiesHash(change.Before) && t.After <= change.At.Block() && change.At.Block() <= t.Until
-		}
-		mayMove := !change.IsNotice() || slices.ContainsFunc(tenures, wasHolder)
-		return change.At.Block() < tenures[0].After && mayMove && a.Registry.MayBring(change, origin)
-	})
+	mayBring := func(change statedb.Waiting) bool { return a.Registry.MayBring(change, origin) }
+	return a.refuseFor(a.hidingPast(tenures, block, mayBring))
 }
 
 // judgeFormerGroups refuses if a group is held that had a contract between the first block and another, or may have. A former key of

@@ -36,8 +36,7 @@ type Ledger struct {
 	lock sync.RWMutex // guards the fields below, and is held while blocks are undone
 	Head statedb.Head
 	statedb.Directory
-	holds    Holds
-	changing waitingChanges
+	waits
 	present  uint64        // geth's latest block
 	synced   bool          // see Status.Syncing
 	problem  error         // why no block runs
@@ -92,13 +91,14 @@ func (l *Ledger) Block() uint64 {
 	return l.Head.Number
 }
 
-// hasRun reports whether a block has run, and so have all that had run before blocks were undone or a store was repaired: a later
-// block may have a decision about an earlier one, and no answer may go back in time. The caller holds the lock.
-func (l *Ledger) hasRun(block uint64) bool {
-	return l.synced && min(l.checked, l.present) >= l.needed(block)
+// heights returns how far the node has got. The caller of this and the next two methods holds the lock.
+func (l *Ledger) heights() heights {
+	return heights{run: l.Head.Number, had: max(l.Head.Scanned, l.lastServed.Number), checked: l.checked, inGeth: l.present, isSynced: l.synced}
 }
 
-func (l *Ledger) needed(block uint64) uint64 { return max(block, l.Head.Scanned, l.lastServed.Number) }
+func (l *Ledger) hasRun(block uint64) bool { return l.heights().hasRun(block) }
+
+func (l *Ledger) needed(block uint64) uint64 { return max(block, l.heights().had) }
 
 // Reached returns the highest block that the node has run or served. geth has fewer while its chain is repaired.
 func (l *Ledger) Reached() uint64 {

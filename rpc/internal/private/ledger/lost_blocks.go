@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 
 	"quorumkit.invalid/rpc/internal/private/statedb"
@@ -12,12 +11,8 @@ import (
 )
 
 // A node that is restored from before a rotation of its TM key has lost the newer key. It cannot even recognise the markers of that
-// key's groups, so their blocks would look as if they had no private results, although the node has served some.
-//
-// Say that the rotation was in block 100. After the restore the node gets a third key in block 200, and the other parties give it a
-// contract back in block 210. It then refuses all questions about that contract and its chain id that touch the blocks 100 to 210. For
-// the blocks 100 to 199 it also refuses questions about all groups, and does not say that an address or a marker is not private. That span
-// never grows, so a filter goes on when another contract comes back later. What the node has created with the third key has no gap.
+// key's groups, so their blocks would look as if they had no private results, although the node has served some. This file finds
+// such losses, and judge_losses.go says which requests they concern.
 
 // LostBlocks is a span of blocks in which the node may have had private results that it cannot get back.
 type LostBlocks struct {
@@ -80,64 +75,49 @@ func (l *Ledger) LostBlocks() []LostBlocks {
 	return all
 }
 
-// noEnd is the last lost block of something that has not come back.
-const noEnd = math.MaxUint64
-
 // judgeKeyLosses refuses a request that touches lost blocks. The caller of this and the following methods holds the lock.
 func (l *Ledger) judgeKeyLosses(block uint64, scope Scope) error {
-	const text = "this node was restored from before it got a new TM key, and has lost the private results %s: ask another party's node"
 	for _, loss := range l.keyLosses {
 		if block < loss.First || scope.BeforeImport {
 			continue
 		}
-		switch last, err := l.lastLost(loss, block, scope); {
-		case err != nil:
+		lost := gap{loss, noEnd, noEnd}
+		if renewed, returned, hasEnded := l.Registry.EndOf(loss); hasEnded {
+			lost.renewed, lost.allReturned = renewed, returned
+		}
+		last, err := l.lastLost(lost, block, scope)
+		if err = cmp.Or(err, lost.judge(block-scope.Earlier, last)); err != nil {
 			return err
-		case last == noEnd:
-			return refusal(ReasonNoHistory, text, fmt.Sprintf("from block %d on", loss.First))
-		case last != 0 && block-scope.Earlier <= last:
-			return refusal(ReasonNoHistory, text, fmt.Sprintf("of the blocks %d to %d", loss.First, last))
 		}
 	}
 	return nil
 }
 
 // lastLost returns the last block in which a loss may have taken results of a scope, or 0 if it has taken none.
-func (l *Ledger) lastLost(loss statedb.KeyLoss, block uint64, scope Scope) (last uint64, _ error) {
-	renewed, allReturned, hasEnded := l.Registry.EndOf(loss)
-	if !hasEnded {
-		renewed, allReturned = noEnd, noEnd
-	}
-	lostUntil := func(returned uint64) { last = max(last, renewed, min(returned, allReturned)) }
+func (l *Ledger) lastLost(lost gap, block uint64, scope Scope) (last uint64, _ error) {
 	if scope.AllGroups || scope.WholeBlock {
-		lostUntil(renewed)
+		last = lost.renewed
 	}
 	if scope.Transaction != nil {
 		if found, err := l.resultsOf(block); err != nil {
 			return 0, err
 		} else if found.receipts[*scope.Transaction] == nil {
-			lostUntil(renewed)
+			last = lost.renewed
 		}
 	}
 	if scope.WholeChain {
-		if returned, wasLost, err := l.returnOfChain(loss, scope.Parties, renewed); err != nil {
+		if returned, wasLost, err := l.returnOfChain(lost.KeyLoss, scope.Parties, lost.renewed); err != nil {
 			return 0, err
 		} else if wasLost {
-			lostUntil(returned)
+			last = max(last, lost.until(returned))
 		}
 	}
 	for _, address := range scope.Addresses {
-		parties, isKnown := l.Contracts[address]
-		switch returned, err := l.Store.HandoverAfter(address, loss.First); {
-		case err != nil:
+		returned, err := l.Store.HandoverAfter(address, lost.First)
+		if err != nil {
 			return 0, err
-		case l.Left[address] && wire.Overlaps(parties, loss.Lost):
-			return noEnd, nil
-		case !isKnown:
-			lostUntil(renewed)
-		case returned != 0 || l.Left[address] || wire.Overlaps(parties, loss.Kept): // a replaced key gets no notice of its removal
-			lostUntil(returned)
 		}
+		last = max(last, lost.lastOf(l.copyAt(address), returned))
 	}
 	return last, nil
 }

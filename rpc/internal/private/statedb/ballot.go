@@ -1,9 +1,6 @@
 package statedb
 
 import (
-	"bytes"
-	"cmp"
-	"maps"
 	"math"
 	"slices"
 
@@ -11,196 +8,6 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
-
-// If payloads are lost or withheld for good, the parties vote to void their markers. Each vote is a record of its own, so the
-// chain decides whether the last approval or a withdrawal came first. A node does not run what it has voted to void.
-//
-// The usual vote covers one run of missing payloads. A cheat could alternate missing and delivered ones, and add more while the
-// others vote. So a group with a party that is no member casts a wide vote, which is the rule of the way out. It voids all
-// transactions from the first missing payload to the last, and all that follow between the first vote and the end of the secret.
-// Every voter is held from that first payload on until its vote has ended, so none of them has served any of these; see MayVoid.
-
-// voting holds the votes of one group.
-type voting struct {
-	numbers map[string]uint64           // of each party's latest vote
-	counts  map[string]uint64           // of each party's votes
-	open    map[string]*wire.Decided    // by party
-	ended   map[wire.Subject]*endedVote // their approvers cannot withdraw
-	voided  []voided                    // for this node
-	cast    []castVote
-	own     uint64 // number of this node's latest vote
-	// givenUpAt is the latest block in which a vote has ended without some parties. They know the secret of any opening that was signed
-	// before, and may have kept that back, so it counts no more.
-	givenUpAt uint64
-}
-
-// A Reach is the steps that a vote covers.
-type Reach struct {
-	wire.Span
-	IsWide bool
-}
-
-// covers reports whether a step is within the reach. A wide vote leaves changes of parties alone, as these concern other groups.
-func (r Reach) covers(at wire.Position) bool { return r.Has(at) && (!r.IsWide || at.IsTransaction()) }
-
-type endedVote struct {
-	vote      *wire.Motion
-	approvers []string
-	reaches   []Reach
-}
-
-// voided is a reach that is void for this node.
-type voided struct {
-	Reach
-	In uint64 // the block that decided it
-}
-
-// castVote is a vote or a withdrawal of this node.
-type castVote struct {
-	first wire.Position // see Decision.VotedFrom
-	at    wire.Position // of its record
-}
-
-// maxVotes is the number of a party's votes that count in a group. One more counts for each maxVotes blocks, so that a party can
-// neither fill the others' stores, nor ever lose its vote.
-const maxVotes = 1000
-
-// maxHonestNumber is more than a node ever gives to a vote. The thief of its key can use the last number, so a new key does not
-// continue from a higher one.
-const maxHonestNumber = 1 << 62
-
-// takesVote reports whether a trusted vote has a signer that may still vote.
-func (g *openedGroup) takesVote(d *wire.Decided) bool {
-	vote, allowed := d.Content(), maxVotes+(d.At.Block()-g.keys[0].Opened)/maxVotes
-	mayVote := func(party string) bool { return g.counts[party] < allowed }
-	return vote.Span.First <= vote.Span.Last && vote.Span.Last.Block() < d.At.Block() && slices.ContainsFunc(d.Signers, mayVote)
-}
-
-// countVote replaces the open vote of the signers. A vote for the empty span withdraws it.
-func (g *openedGroup) countVote(d *wire.Decided) {
-	if g.open == nil {
-		g.numbers, g.counts, g.open, g.ended = map[string]uint64{}, map[string]uint64{}, map[string]*wire.Decided{}, map[wire.Subject]*endedVote{}
-	}
-	vote := d.Content()
-	for _, party := range d.Signers {
-		g.counts[party]++
-		if g.numbers[party], g.open[party] = vote.Number, d; vote.Span == (wire.Span{}) {
-			delete(g.open, party)
-		}
-	}
-	if d.IsOwn() {
-		if g.cast = append(g.cast, castVote{vote.VotedFrom(), d.At}); vote.Number < maxHonestNumber {
-			g.own = max(g.own, vote.Number)
-		}
-	}
-	for party, earlier := range g.open { // a later key replaces the node's other votes, though they still count on the other nodes
-		if earlier != d && earlier.IsOwn() && d.IsOwn() && !wire.IsSubset(d.Signers, g.parties) {
-			disowned := *earlier
-			disowned.Own, g.open[party] = nil, &disowned
-		}
-	}
-	for g.endOneVote(d.At.Block()) {
-	}
-}
-
-// endOneVote ends a vote that has all its approvals, and reports whether there was one.
-func (g *openedGroup) endOneVote(block uint64) bool {
-	for _, party := range slices.AppendSeq(slices.Clone(g.parties), maps.Keys(g.open)) { // this node's later key comes last
-		d := g.open[party]
-		if d == nil {
-			continue
-		}
-		subject, approvers := d.Content().Subject(), g.approvers(d.Content())
-		if !wire.IsSubset(d.Motion.Voters(), approvers) {
-			continue
-		}
-		isNew := g.ended[subject] == nil
-		if isNew { // otherwise a party that was not asked has joined, and gets the same result
-			g.ended[subject] = &endedVote{vote: &d.Motion, reaches: g.reachesOf(d, block)}
-		}
-		g.ended[subject].approvers = approvers
-		for _, approver := range approvers {
-			vote := g.open[approver]
-			if vote == nil || vote.Content().Subject() != subject {
-				continue
-			}
-			for _, each := range g.ended[subject].reaches {
-				if slices.Contains(vote.Own, approver) && !slices.ContainsFunc(g.voided, func(v voided) bool { return v.Reach == each }) {
-					g.voided = append(g.voided, voided{each, block})
-				}
-			}
-			delete(g.open, approver)
-		}
-		// A party that was not asked could hold the group again and again, so its secret must become worthless.
-		if len(d.Motion.Flagged(wire.FlagAbsent)) > 0 && (isNew || slices.Contains(g.parties, party)) { // all nodes see these
-			if g.close(block); isNew {
-				g.givenUpAt = block
-			}
-		}
-		return true
-	}
-	return false
-}
-
-// reachesOf returns what a vote voids if it ends in a block.
-func (g *openedGroup) reachesOf(d *wire.Decided, block uint64) []Reach {
-	lacking := d.Content().Span
-	if !d.Content().IsWide() {
-		return []Reach{{lacking, false}}
-	}
-	first := d.Content()
-	for i, voter := range d.Motion.Voters() { // an absent party may have cast the same vote, and has no say
-		if vote := g.open[voter].Content(); i == 0 || vote.Block < first.Block || vote.Block == first.Block && vote.Span.Last > first.Span.Last {
-			first = vote
-		}
-	}
-	later := wire.Span{First: max(wire.PositionOf(first.Block+1, 0), lacking.First), Last: wire.PositionOf(block, wire.LastStep)}
-	return []Reach{{wire.Span{First: lacking.First, Last: max(lacking.First, first.Span.Last)}, true}, {later, true}}
-}
-
-// approvers returns the parties that have cast the same vote. They must also agree on who is asked, or it could end for some
-// of them and not for the others.
-func (g *openedGroup) approvers(vote *wire.Decision) (parties []string) {
-	if ended := g.ended[vote.Subject()]; ended != nil {
-		parties = wire.Union(ended.approvers)
-	}
-	for party, d := range g.open {
-		if d.Content().Subject() == vote.Subject() && bytes.Equal(d.Content().Flags, vote.Flags) {
-			parties = append(parties, party)
-		}
-	}
-	return wire.Union(parties)
-}
-
-func (r *Registry) Approvers(vote *wire.Motion) []string {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	if g := r.groups[wire.PartiesHash(vote.Parties)]; g != nil {
-		return g.approvers(&vote.Decision)
-	}
-	return nil
-}
-
-// VotesFrom returns the open and the ended votes of a group that begin at a position. The longest of the ended ones comes first.
-func (r *Registry) VotesFrom(group common.Hash, first wire.Position) (open, ended []*wire.Motion) {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	g := cmp.Or(r.groups[group], new(openedGroup))
-	for _, d := range g.open {
-		if d.Content().Span.First == first {
-			open = append(open, &d.Motion)
-		}
-	}
-	for subject, each := range g.ended {
-		if subject.First == first {
-			ended = append(ended, each.vote)
-		}
-	}
-	slices.SortFunc(ended, func(a, b *wire.Motion) int {
-		return cmp.Or(cmp.Compare(b.Decision.Span.Last, a.Decision.Span.Last), bytes.Compare(a.Decision.Flags, b.Decision.Flags))
-	})
-	return open, ended
-}
 
 // Ballot is what a node knows about its votes in a group.
 type Ballot struct {
@@ -214,8 +21,8 @@ type Ballot struct {
 
 func (b Ballot) HasVoted(at wire.Position) bool { return b.Open.covers(at) || b.Promised.covers(at) }
 
-// MayVoid reports whether a vote of this node could still void a transaction that it does not name. An earlier vote can end, and
-// free the group, while a wide one is on its way to the chain.
+// MayVoid reports whether a vote of this node could still void a transaction that it does not name. Say that the bank has voted on
+// block 10, and then sends a wide vote. If the port ends the first vote meanwhile, the group is free, but block 11 must still not run.
 func (b Ballot) MayVoid(at wire.Position) bool {
 	return at.IsTransaction() && (b.Open.IsWide && b.Open.First <= at || b.Promised != Reach{} && b.Promised.First <= at)
 }

@@ -55,8 +55,7 @@ type DecidedChange struct {
 func (r *Registry) Load(s *Store) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last, r.keys, r.notices, r.renewed, r.retired, r.answers = 0, nil, nil, nil, map[string]uint64{}, map[common.Hash]*wire.Decided{}
-	r.groups, r.changes, r.steps = map[common.Hash]*openedGroup{}, map[common.Hash]*DecidedChange{}, map[uint64][]*wire.Decided{}
+	r.reset()
 	return eachKey(s.db, keyOf(decisionKey), nil, func(_, value []byte) (bool, error) {
 		d := new(wire.Decided)
 		err := rlp.DecodeBytes(value, d)
@@ -65,6 +64,11 @@ func (r *Registry) Load(s *Store) error {
 		}
 		return true, err
 	})
+}
+
+func (r *Registry) reset() {
+	r.last, r.keys, r.notices, r.renewed, r.retired, r.answers = 0, nil, nil, nil, map[string]uint64{}, map[common.Hash]*wire.Decided{}
+	r.groups, r.changes, r.steps = map[common.Hash]*openedGroup{}, map[common.Hash]*DecidedChange{}, map[uint64][]*wire.Decided{}
 }
 
 // Add counts the next decision of the chain, which must have been admitted. It returns the decision as it counts.
@@ -158,6 +162,9 @@ type standing struct {
 func (s standing) WasOpened() bool { return s.Secrets > 0 }
 func (s standing) IsOpen() bool    { return s.WasOpened() && s.Key.Closed == 0 }
 func (s standing) IsFinal() bool   { return s.FinalAt != 0 }
+
+// beganFinal reports whether the group has no past without tags.
+func (s standing) beganFinal() bool { return s.NeedsTagsIn(1) }
 
 // wasOpeningIn reports whether the first opening was signed and not on the chain yet in a block. A party can keep it back for long.
 func (s standing) wasOpeningIn(block uint64) bool { return s.SignedAt < block && block <= s.OpenedAt }

@@ -72,6 +72,11 @@ func (w Waiting) Names(contract common.Address) bool {
 	return ok
 }
 
+// MayName reports whether a change of parties names one of some contracts, or lacks its text.
+func (w Waiting) MayName(contracts ...common.Address) bool {
+	return w.LacksText() || slices.ContainsFunc(contracts, w.Names)
+}
+
 // MayReplace reports whether a change concerns this node's copy of a contract with some parties. Otherwise the copy only has the
 // same address, as a dishonest member can offer a contract at any address.
 func (w Waiting) MayReplace(parties []string) bool {
