@@ -37,7 +37,7 @@ from quorumkit.model.recovery import MISSED_RECOVERY
 from quorumkit.node import key_service
 from quorumkit.node.roster import LiveRoster
 from quorumkit.node.state import RunningState
-from quorumkit.util.key_services import Vault
+from quorumkit.util.key_services.vault import Vault
 from quorumkit.util.tasks import background_tasks
 from support.fake_rpc import FakeRpc
 from support.paths import ROOT

@@ -14,7 +14,8 @@ from typing import Any
 from quorumkit.errors import CorruptFileError, KeyServiceError
 from quorumkit.model.key_files import DEVICE_MARK, VALIDATOR_KEYS
 from quorumkit.model.seal import own_credentials
-from quorumkit.util.key_services import TIMEOUT, key_service
+from quorumkit.util.key_services import key_service
+from quorumkit.util.key_services.common import TIMEOUT
 
 VOTE_TIMEOUT = 2.0
 """Seconds for the signature of a vote. Consensus stands still on this node meanwhile, and gives up after 5 s."""

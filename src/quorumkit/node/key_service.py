@@ -27,7 +27,9 @@ from quorumkit.node.log import restart_on_error
 from quorumkit.node.node import Node
 from quorumkit.node.sealing import SERVICE_FAILS, TOKEN_EXPIRES, WAITING, manage_keys
 from quorumkit.util.credentials import Credentials, updated
-from quorumkit.util.key_services import Lease, Vault, key_service, unattended
+from quorumkit.util.key_services import key_service
+from quorumkit.util.key_services.tokens import unattended
+from quorumkit.util.key_services.vault import Lease, Vault
 from quorumkit.util.tasks import wait_for_event
 
 _PAUSE, _PAUSE_AFTER_FAILURE = 60.0, 10.0

@@ -52,7 +52,7 @@ async def try_pin(spec: NetworkSpec, nodes: Sequence[Path], new_service: str | N
     Raises:
         KeyServiceError: a token refuses the PIN.
     """
-    from quorumkit.util.key_services import Token
+    from quorumkit.util.key_services.tokens import Token
 
     for address in {new_service} if new_service else _services(spec, nodes):
         if address.startswith("pkcs11:"):

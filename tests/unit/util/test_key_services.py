@@ -14,8 +14,9 @@ import pytest
 
 from quorumkit.errors import KeyServiceError
 from quorumkit.model.device_key import DeviceKey
-from quorumkit.util import key_services
-from quorumkit.util.key_services import key_service
+from quorumkit.util.key_services import key_service, tokens
+from quorumkit.util.key_services import program as programs
+from quorumkit.util.key_services import vault as vaults
 from support.key_services import PIN, needs_softhsm, needs_vault, running_vault, softhsm_token, softhsm_validator_key
 from support.ports import free_ports
 
@@ -42,11 +43,11 @@ def credentials(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[dic
 
     found = softhsm_token(tmp_path)
     monkeypatch.setenv("SOFTHSM2_CONF", found["SOFTHSM2_CONF"])
-    monkeypatch.setattr(key_services, "_WRONG_PINS", set())
-    monkeypatch.setattr(key_services, "unattended", threading.Event())
+    monkeypatch.setattr(tokens, "_WRONG_PINS", set())
+    monkeypatch.setattr(tokens, "unattended", threading.Event())
     (library := pkcs11.lib(found["QUORUMKIT_PKCS11_MODULE"])).reinitialize()  # an earlier test had another token
     yield found
-    key_services._log_out()
+    tokens._log_out()
     library.finalize()
 
 
@@ -54,16 +55,16 @@ def credentials(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[dic
 def test_nodes_stop_after_one_failed_login_until_a_command_logs_in(credentials: dict[str, str]) -> None:
     token, wrong = key_service("pkcs11:token=nodes;object=quorumkit"), credentials | {"QUORUMKIT_PKCS11_PIN": "654321"}
     wrapped = token.wrap(SECRET, credentials)
-    key_services.unattended.set()
+    tokens.unattended.set()
     with pytest.raises(KeyServiceError, match="refuses the PIN"):
         token.unwrap(wrapped, wrong)
-    key_services._WRONG_PINS.clear()  # as in the next node's program
+    tokens._WRONG_PINS.clear()  # as in the next node's program
     for each in (wrong, credentials):
         with pytest.raises(KeyServiceError, match="the last login to the token nodes has failed"):
             token.unwrap(wrapped, each)
-    key_services.unattended.clear()
+    tokens.unattended.clear()
     token.log_in(credentials)
-    key_services.unattended.set()
+    tokens.unattended.set()
     assert token.unwrap(wrapped, credentials) == SECRET
 
 
@@ -97,9 +98,9 @@ def test_token_signs_with_one_login_and_after_its_return(credentials, tmp_path, 
     with pytest.raises(KeyServiceError, match="no ed25519 keys match"):
         DeviceKey.at(sealing)
     key = DeviceKey.at(address)
-    logins = [*key_services._sessions.values()]
+    logins = [*tokens._sessions.values()]
     key.sign(b"vote")
-    assert [*map(id, key_services._sessions.values())] == [id(logins[0])]
+    assert [*map(id, tokens._sessions.values())] == [id(logins[0])]
     assert key_service(sealing).wrap(SECRET, credentials)
     key.sign(b"vote")
     (tmp_path / "tokens").rename(tmp_path / "away")
@@ -108,8 +109,8 @@ def test_token_signs_with_one_login_and_after_its_return(credentials, tmp_path, 
     (tmp_path / "away").rename(tmp_path / "tokens")
     key.sign(b"vote")
     monkeypatch.setenv("QUORUMKIT_PKCS11_PIN", "654321")
-    attempts, find = [], key_services.Token._token
-    monkeypatch.setattr(key_services.Token, "_token", lambda *arguments: attempts.append(1) or find(*arguments))
+    attempts, find = [], tokens.Token._token
+    monkeypatch.setattr(tokens.Token, "_token", lambda *arguments: attempts.append(1) or find(*arguments))
     for _ in range(3):
         with pytest.raises(KeyServiceError, match="refuses the PIN"):
             key.sign(b"vote")
@@ -154,7 +155,7 @@ def test_token_wraps_and_gets_no_wrong_pin_twice(tmp_path: Path, credentials: di
     ],
 )
 def test_failing_program_is_reported(program: str, problem: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(key_services, "TIMEOUT", 0.2 if "sleep" in program else 60)
+    monkeypatch.setattr(programs, "TIMEOUT", 0.2 if "sleep" in program else 60)
     with pytest.raises(KeyServiceError, match=problem):
         key_service(f"command:{program}").unwrap("wrapped", {})
 
@@ -189,9 +190,9 @@ def address() -> Iterator[str]:
 
 def test_login_with_a_role_serves_many_signatures_until_it_expires(address, tmp_path, monkeypatch):
     (account := tmp_path / "account").write_text("pod")
-    monkeypatch.setattr(key_services, "_POD_TOKEN", account)
+    monkeypatch.setattr(vaults, "_POD_TOKEN", account)
     vault, namespace = key_service(f"{address}?role=node&auth=cluster"), {"VAULT_NAMESPACE": "bank"}
-    monkeypatch.setattr(key_services, "_signing_tokens", {repr(vault): "expired"})
+    monkeypatch.setattr(vaults, "_signing_tokens", {repr(vault): "expired"})
     assert vault.sign(b"first", 1, namespace) == b"first"
     account.unlink()
     assert vault.sign(b"second", 1, namespace) == b"second"
@@ -199,7 +200,7 @@ def test_login_with_a_role_serves_many_signatures_until_it_expires(address, tmp_
 
 @needs_vault
 def test_signatures_share_a_connection_until_it_fails(tmp_path, monkeypatch):
-    monkeypatch.setattr(key_services, "_connections", connections := {})
+    monkeypatch.setattr(vaults, "_connections", connections := {})
     with running_vault(tmp_path) as vault:
         monkeypatch.setenv("VAULT_TOKEN", vault.token)
         key = DeviceKey.at(vault.validator_key())
@@ -220,7 +221,7 @@ def test_vault_takes_a_token_its_file_or_a_service_account(
     namespace = {"VAULT_NAMESPACE": "bank"}
     (tmp_path / "token").write_text("good\n")
     (tmp_path / "account").write_text("pod")
-    monkeypatch.setattr(key_services, "_POD_TOKEN", tmp_path / "account")
+    monkeypatch.setattr(vaults, "_POD_TOKEN", tmp_path / "account")
     wrapped = key_service(address).wrap(SECRET, namespace | {"VAULT_TOKEN": "good"})
     assert key_service(address).unwrap(wrapped, namespace | {"VAULT_TOKEN_FILE": str(tmp_path / "token")}) == SECRET
     assert key_service(f"{address}?role=node&auth=cluster").unwrap(wrapped, namespace) == SECRET
