@@ -433,8 +433,8 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> OpenNetwork:
-    """Opens the network that the values of `spec_options` describe. Writes only the mnemonic, `genesis.state`, and
-    the keys that a member brings."""
+    """Opens the network that the values of `spec_options` describe. Writes only the mnemonic, `genesis.state`, the
+    keys that a member brings, and the rest of a spec that the user has begun."""
     from quorumkit.migration.first_state import default_fields, keeps_chain_id, warnings_about, warnings_about_alloc
     from quorumkit.model.directory_lock import locked
     from quorumkit.model.network import node_names

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -18,11 +18,13 @@ from quorumkit.model.spec_edits import note_edits
 from quorumkit.model.spec_file import (
     SCHEMA_NAME,
     changed_spec,
+    load_spec,
     parse_spec,
     read_spec,
     set_fields,
     spec_to_yaml,
 )
+from quorumkit.model.spec_input import expand
 from quorumkit.model.spec_sections import NodesSpec
 from quorumkit.util.files import (
     PARTIAL,
@@ -81,10 +83,29 @@ def write_fields(directory: NetworkDirectory, fields: Mapping[str, Any], *, dry_
     Raises:
         SpecError: the file's YAML cannot be edited automatically; the hint names the change to make.
     """
+    return _edit(directory, fields, changed_spec(directory.read_spec(), fields), dry_run=dry_run)
+
+
+def complete_draft(directory: NetworkDirectory, spec: NetworkSpec) -> None:
+    """Adds the fields of a new network's spec to a file that has only some of them. Raises like `write_fields`."""
+
+    def missing(whole: Mapping[str, Any], draft: Mapping[str, Any], above: str = "") -> Iterator[tuple[str, Any]]:
+        for name, value in whole.items():
+            if name not in draft:
+                yield above + name, value
+            elif isinstance(value, dict) and isinstance(draft[name], dict) and above + name != "genesis.alloc":
+                yield from missing(value, draft[name], f"{above}{name}.")
+
+    fields = dict(missing(spec.model_dump(mode="json", exclude_unset=True), expand(load_spec(directory.spec))))
+    _edit(directory, fields, spec, dry_run=False)
+
+
+def _edit(
+    directory: NetworkDirectory, fields: Mapping[str, Any], expected: NetworkSpec, *, dry_run: bool
+) -> NetworkSpec:
     from ruamel.yaml import YAML
     from ruamel.yaml.error import YAMLError
 
-    expected = changed_spec(directory.read_spec(), fields)
     yaml = YAML()
     yaml.preserve_quotes = True
     yaml.width = 4096

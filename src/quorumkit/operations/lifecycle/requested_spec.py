@@ -16,7 +16,9 @@ from quorumkit.model.directory import (
     NetworkDirectory,
 )
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.model.spec_file import changed_spec, parse_spec, with_fields
+from quorumkit.model.spec_file import changed_spec, load_spec, parse_spec, with_fields
+from quorumkit.model.spec_input import expand
+from quorumkit.model.spec_writing import complete_draft
 from quorumkit.operations.exports.alloc import without_own
 from quorumkit.platforms.container_engine import expected_engine
 from quorumkit.util.reporting import one_line
@@ -32,7 +34,8 @@ def requested_spec(
     binary: Path | None = None,
     tm_binary: Path | None = None,
 ) -> NetworkSpec:
-    """Returns the spec of the existing network, or builds the spec of a new one. Writes nothing.
+    """Returns the spec of the existing network, or builds the spec of a new one. Writes nothing, unless the user has
+    begun the spec of a new network: the options are then added to that file.
 
     `fields` are the values that the user requested, by dotted path; None if an option was not given. A new network
     keeps `binary` (a client) and `tm_binary` (a transaction manager) in its spec; an existing one uses them for this
@@ -42,37 +45,84 @@ def requested_spec(
         UsageError: the options contradict the existing network, or its spec is wrong.
         EngineError: a given program cannot be used.
     """
-    manager = {"transaction_manager.binary": str(_absolute(tm_binary)) if tm_binary else None}
-    if directory.exists():
-        spec = directory.read_spec()
-        if fields.get("transaction_manager") is not None and spec.transaction_manager is None:
-            raise UsageError(
-                f"{directory.path} already exists, without private transactions",
-                hint=f"to switch them on, add `transaction_manager: {{}}` to {directory.spec}",
-            )
-        check_request(spec, _without_present(spec, fields), directory)
-        if tm_binary:  # used for this start only, but checked like a value of the spec
-            parse_spec(with_fields(spec.model_dump(exclude_unset=True), manager), source="the options given")
-        return spec
-    name = {"name": name_from(directory.path)}
+    if not directory.exists():
+        return _new_spec(directory, {}, fields, binary, tm_binary)
+    try:
+        return _existing_spec(directory, fields, tm_binary)
+    except UsageError:
+        is_draft = directory.spec.is_file() and not directory.is_made()
+        if not (is_draft and isinstance(draft := load_spec(directory.spec), dict)):
+            raise
+    # The user has written only a part of the spec, such as its section `keys`, and the options have the rest.
+    spec = _new_spec(directory, expand(draft), fields, binary, tm_binary)
+    _check_options(directory, spec, _for_founder(fields))
+    complete_draft(directory, spec)
+    return spec
+
+
+def _existing_spec(directory: NetworkDirectory, fields: Mapping[str, Any], tm_binary: Path | None) -> NetworkSpec:
+    spec = directory.read_spec()
+    _check_options(directory, spec, fields)
+    if tm_binary:  # used for this start only, but checked like a value of the spec
+        parse_spec(with_fields(spec.model_dump(exclude_unset=True), _manager(tm_binary)), source="the options given")
+    return spec
+
+
+def _check_options(directory: NetworkDirectory, spec: NetworkSpec, fields: Mapping[str, Any]) -> None:
+    if fields.get("transaction_manager") is not None and spec.transaction_manager is None:
+        raise UsageError(
+            f"{directory.path} already exists, without private transactions",
+            hint=f"to switch them on, add `transaction_manager: {{}}` to {directory.spec}",
+        )
+    check_request(spec, _without_present(spec, fields), directory)
+
+
+def _manager(tm_binary: Path | None) -> dict[str, str | None]:
+    return {"transaction_manager.binary": str(_absolute(tm_binary)) if tm_binary else None}
+
+
+def _new_spec(
+    directory: NetworkDirectory,
+    draft: Mapping[str, Any],
+    fields: Mapping[str, Any],
+    binary: Path | None,
+    tm_binary: Path | None,
+) -> NetworkSpec:
+    """Builds the spec of a new network. The fields that the user has written, the `draft`, win over all others."""
+
+    def parsed(given: Mapping[str, Any]) -> NetworkSpec:
+        value = _merged(with_fields({"name": name_from(directory.path)}, given), draft)
+        return parse_spec(value, source=str(directory.spec) if directory.exists() else "the options given")
+
     fields = _for_founder(fields)
     if alloc := fields.get("genesis.alloc"):
-        without = parse_spec(with_fields({**name}, {**fields, "genesis.alloc": None}), source="the options given")
+        without = parsed({**fields, "genesis.alloc": None})
         fields = {**fields, "genesis.alloc": without_own(alloc, without.engine_profile)}
     taken = {account.lower() for account in fields.get("genesis.alloc") or ()}
     usual = {"genesis.predeploys": tuple(name for name in USUAL if predeploys()[name].address.lower() not in taken)}
-    spec = parse_spec(with_fields(name, {**usual, **fields, **manager}), source="the options given")
+    spec = parsed({**usual, **fields, **_manager(tm_binary)})
     if spec.runtime == "compose":
         spec = _for_container_engine(spec)
     if spec.member:  # a shared network lasts for years, and each empty block takes room
         with contextlib.suppress(SpecError):  # other consensus kinds have no such setting
             spec = changed_spec(spec, {"consensus.empty_block_period": _EMPTY_BLOCK_PERIOD})
-    if spec.is_for_this_machine_alone:  # written to the spec, as networks without it stay without it
+    if draft:  # also over the additions above
+        spec = parse_spec(_merged(spec.model_dump(exclude_unset=True), draft), source=str(directory.spec))
+    elif spec.is_for_this_machine_alone:  # written to the spec, as networks without it stay without it
         spec = spec.model_copy(update={"rpc": spec.rpc.model_copy(update={"developer": True})})
     # Check programs before creating files, and store them for later commands.
     if spec.transaction_manager is not None and spec.transaction_manager.binary is not None:
         manager_of(spec.transaction_manager.kind).find(override=Path(spec.transaction_manager.binary))
     return with_binary(spec, binary)
+
+
+def _merged(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
+    """Merges two mappings of a spec, section by section."""
+    merged = {**below, **above}
+    for name, value in above.items():
+        if isinstance(value, Mapping) and isinstance(below.get(name), Mapping):
+            merged[name] = _merged(below[name], value)
+    return merged
 
 
 def _for_container_engine(spec: NetworkSpec) -> NetworkSpec:
