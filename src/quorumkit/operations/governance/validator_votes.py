@@ -25,7 +25,7 @@ from quorumkit.operations.governance.rules_votes import has_rules
 from quorumkit.operations.governance.validators import Candidate, ValidatorOverview, preview_change
 from quorumkit.operations.governance.voting import Decision, Motion, Tally, decide, short
 from quorumkit.operations.senders import choose_sender
-from quorumkit.operations.waiting import wait_until_synced
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_synced
 from quorumkit.platforms.handle import Nodes
 from quorumkit.util.reporting import Progress
 
@@ -149,15 +149,19 @@ async def _vote_on(nodes: Nodes, motion: ValidatorMotion, progress: Progress, *,
     result = "has its new key" if motion.candidate.changes_key else f"is voted {'in' if admits else 'out'}"
     progress(f"{name} {result} since block {block}: waiting for further blocks")
     seconds = _NEXT_BLOCKS_TIMEOUT + 5.0 * nodes.spec.consensus.period
+    if motion.candidate.changes_key:  # its node restarts with the key, and blocks pause if they need its vote
+        seconds += SYNC_TIMEOUT
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds), contextlib.aclosing(new_blocks(nodes, motion.witnesses)) as heads:
             async for head in heads:
                 if head >= block + _FURTHER_BLOCKS:
                     return Change(name, admits, changed=True, block=block, voters=decision.voted)
+    outcome, hint = f"voted {'in' if admits else 'out'}", "blocks need more running validators"
+    if motion.candidate.changes_key:
+        outcome, hint = "got its new key", f"the vote has passed, and blocks may wait until {name} signs with that key"
     raise WaitTimeoutError(
-        f"{name}: voted {'in' if admits else 'out'} at block {block}, but fewer than {_FURTHER_BLOCKS} blocks followed "
-        f"in {seconds:g} s",
-        hint="see `quorumkit status`: blocks need more running validators",
+        f"{name}: {outcome} at block {block}, but fewer than {_FURTHER_BLOCKS} blocks followed in {seconds:g} s",
+        hint=f"see `quorumkit status`: {hint}",
     )
 
 

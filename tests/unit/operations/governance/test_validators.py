@@ -6,6 +6,7 @@ import asyncio
 import json
 from dataclasses import replace
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -23,6 +24,7 @@ from quorumkit.operations.governance.validators import (
     preview_change,
 )
 from quorumkit.operations.membership.hand_over import pass_to_successor
+from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
@@ -184,6 +186,29 @@ async def test_halt_after_a_change_is_reported(monkeypatch: pytest.MonkeyPatch) 
         WaitTimeoutError, match=r"node5: voted in at block 8, but fewer than 3 blocks followed in 0.1 s"
     ):
         await changed(platform, "node5")
+
+
+@pytest.mark.parametrize("pause", [60, 600])
+async def test_blocks_may_pause_while_a_validator_restarts_with_its_new_key(pause, monkeypatch):
+    _network, platform, chain = network_of(3)
+    nodes = platform.open()
+    candidate = replace(candidate_of(nodes, "node3", admits=True), changes_key=True)
+    motion = Mock(candidate=candidate, admits=True, chain=Mock(block=chain.height), withdraw=AsyncMock())
+    motion.last_tally.passed = False
+
+    async def new_blocks(*_):
+        yield chain.height + 2  # the last one for which the old key signs
+        await asyncio.sleep(pause)
+        yield chain.height + 3
+
+    monkeypatch.setattr(vote, "decide", AsyncMock())
+    monkeypatch.setattr(vote, "new_blocks", new_blocks)
+    voting = vote._vote_on(nodes, motion, silent, wait=False, timeout=30)
+    if pause < SYNC_TIMEOUT:
+        assert (await voting).changed
+    else:
+        with pytest.raises(WaitTimeoutError, match="node3: got its new key at block 7, but fewer than 3 blocks"):
+            await voting
 
 
 async def test_validator_without_a_node_is_named_by_address() -> None:
