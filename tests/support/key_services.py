@@ -26,6 +26,8 @@ from support.waiting import poll
 
 VAULT = os.environ.get("QUORUMKIT_VAULT") or shutil.which("vault")
 needs_vault = pytest.mark.skipif(not VAULT, reason="no vault on PATH or in QUORUMKIT_VAULT")
+_OFFLINE = {"SNOWFLAKE_DISABLE_PLATFORM_DETECTION": "true"}
+"""A library in Vault would otherwise probe the metadata addresses of clouds."""
 
 SOFTHSM = next(map(str, Path("/usr/lib").glob("softhsm/libsofthsm2.so")), None)
 needs_softhsm = pytest.mark.skipif(not SOFTHSM, reason="SoftHSM2 is not installed")
@@ -45,6 +47,12 @@ class Vault:
     def key(self) -> str:
         return f"vault://{self.host}:{self.port}/transit/quorumkit"
 
+    @property
+    def shell(self) -> dict[str, str]:
+        """The variables with which the command `vault` acts as this server's administrator."""
+        path = f"{Path(str(VAULT)).parent}:{os.environ['PATH']}"
+        return {"PATH": path, "VAULT_ADDR": f"http://127.0.0.1:{self.port}", "VAULT_TOKEN": self.token, **_OFFLINE}
+
     def post(self, path: str, body: Any = None, method: str = "POST") -> Any:
         url, headers = f"http://127.0.0.1:{self.port}/v1/{path}", {"X-Vault-Token": self.token}
         request = urllib.request.Request(url, json.dumps(body or {}).encode(), headers, method=method)
@@ -57,14 +65,15 @@ class Vault:
         return f"vault://{self.host}:{self.port}/transit/{name}"
 
     def new_token(self, **options: Any) -> str:
-        """Creates a token that may use the keys, with options such as `ttl` or `period`."""
+        """Creates an orphan token that may use the keys, with options such as `ttl` or `period`."""
         policy = """
             path "transit/+/quorumkit" { capabilities = ["update"] }
             path "transit/sign/validator" { capabilities = ["update"] }
             path "transit/keys/validator" { capabilities = ["read"] }
         """
         self.post("sys/policies/acl/node", {"policy": policy})
-        return str(self.post("auth/token/create", {"policies": ["node"], **options})["auth"]["client_token"])
+        options = {"policies": ["node"], "no_parent": True, **options}
+        return str(self.post("auth/token/create", options)["auth"]["client_token"])
 
     def revoke(self, token: str) -> None:
         self.post("auth/token/revoke", {"token": token})
@@ -84,8 +93,7 @@ def running_vault(home: Path, host: str | None = None) -> Iterator[Vault]:
             json.dumps({"listener": {"tcp": {"address": f"{host}:{vault.port}", **files}}})
         )
         options.append(f"-config={home / 'vault.json'}")
-    # A library in Vault would otherwise probe the metadata addresses of clouds.
-    environment = {"HOME": str(home), "PATH": os.defpath, "SNOWFLAKE_DISABLE_PLATFORM_DETECTION": "true"}
+    environment = {"HOME": str(home), "PATH": os.defpath, **_OFFLINE}
     command = [str(VAULT), "server", "-dev", "-dev-no-store-token", *options]
     with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
         vault.pid = server.pid
@@ -120,18 +128,24 @@ def softhsm_token(folder: Path) -> dict[str, str]:
 _KEY_PAIR = """
 import sys, pkcs11
 from pkcs11 import Attribute
-module, pin, label = sys.argv[1:]
+module, pin, label, private, may_sign = sys.argv[1:]
 with pkcs11.lib(module).get_token(token_label="nodes").open(rw=True, user_pin=pin) as session:
     curve = {Attribute.EC_PARAMS: bytes.fromhex("06032b6570")}
     parameters = session.create_domain_parameters(pkcs11.KeyType.EC_EDWARDS, curve, local=True)
-    _, key = parameters.generate_keypair(mechanism=pkcs11.Mechanism.EC_EDWARDS_KEY_PAIR_GEN, store=True, label=label)
+    _, key = parameters.generate_keypair(
+        mechanism=pkcs11.Mechanism.EC_EDWARDS_KEY_PAIR_GEN,
+        store=True,
+        label=label,
+        private_template={Attribute.PRIVATE: private == "True", Attribute.SIGN: may_sign == "True"},
+    )
     assert key[Attribute.NEVER_EXTRACTABLE] and key[Attribute.SENSITIVE]
 """
 
 
-def softhsm_validator_key(label: str = "validator") -> str:
-    """Generates an ed25519 key that cannot be exported in the token of the environment, and returns its address."""
-    subprocess.run([sys.executable, "-c", _KEY_PAIR, str(SOFTHSM), PIN, label], check=True)
+def softhsm_validator_key(label: str = "validator", *, private: bool = True, may_sign: bool = True) -> str:
+    """Generates an ed25519 key that cannot be exported in the token of the environment, and returns its address. Only
+    a `private` key needs a login."""
+    subprocess.run([sys.executable, "-c", _KEY_PAIR, str(SOFTHSM), PIN, label, str(private), str(may_sign)], check=True)
     return f"pkcs11:token=nodes;object={label}"
 
 

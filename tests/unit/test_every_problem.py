@@ -37,7 +37,7 @@ from quorumkit.model.recovery import MISSED_RECOVERY
 from quorumkit.node import key_service
 from quorumkit.node.roster import LiveRoster
 from quorumkit.node.state import RunningState
-from quorumkit.util.key_services.vault import Vault
+from quorumkit.util.key_services.vault import Lease, Vault
 from quorumkit.util.tasks import background_tasks
 from support.fake_rpc import FakeRpc
 from support.paths import ROOT
@@ -251,7 +251,7 @@ async def test_key_service_that_works_again(tmp_path, monkeypatch):
         return [problem] if problem else []
 
     sealed, unwrap.side_effect = look(), None
-    vault.renew.return_value = SimpleNamespace(is_final=True, left=60, whole=3600)
+    vault.renew.return_value = Lease(left=60, whole=3600, at_most=60, has_parent=False)
     expiring, vault.renew.return_value = look(), None
     assert_ends("key_service_fails", sealed, expiring)
     assert_ends("key_token_expires", expiring, look())

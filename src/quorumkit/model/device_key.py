@@ -5,7 +5,10 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import statistics
 import threading
+import time
+from collections import defaultdict, deque
 from concurrent.futures import Future
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,6 +27,8 @@ _PROBE = b"quorumkit probe of a validator key"
 
 _overdue: dict[str, threading.Thread] = {}
 """The last request to each key that was given up. A token's library cannot be interrupted."""
+_durations: defaultdict[str, deque[float]] = defaultdict(lambda: deque(maxlen=5))
+"""The seconds that the last signatures of each key have taken."""
 
 
 @dataclass(frozen=True)
@@ -54,6 +59,10 @@ class DeviceKey:
         """Has the service sign a fixed text. See `sign`."""
         self.sign(_PROBE, timeout)
 
+    def usual_seconds(self) -> float:
+        """Returns the time that a signature has lately taken in this process; 0 before the first."""
+        return statistics.median(_durations[self.address].copy() or [0.0])
+
     def sign(self, message: bytes, timeout: float = TIMEOUT) -> bytes:
         """Returns a signature that fits the public key. Blocks for at most `timeout` seconds.
 
@@ -64,7 +73,7 @@ class DeviceKey:
 
         def ask() -> None:
             try:
-                result.set_result(key_service(self.address).sign(message, self.version, credentials))
+                result.set_result(key_service(self.address).sign(message, self.version, credentials, timeout))
             except Exception as error:
                 result.set_exception(error)
 
@@ -73,6 +82,7 @@ class DeviceKey:
             earlier.join(timeout)
             if earlier.is_alive():
                 raise too_slow
+        began = time.monotonic()
         (thread := threading.Thread(target=ask, name="signature", daemon=True)).start()
         try:
             signature = result.result(timeout)
@@ -81,6 +91,7 @@ class DeviceKey:
             raise too_slow from None
         if not self.has_signed(message, signature):
             raise KeyServiceError(f"its signature does not fit the ed25519 key {self.public.hex()}")
+        _durations[self.address].append(time.monotonic() - began)
         return signature
 
     def has_signed(self, message: bytes, signature: bytes) -> bool:

@@ -21,6 +21,8 @@ HELD_SECONDS = 10
 BLOCKS_BEHIND = 20
 """Blocks by which a node may be behind the others without a problem."""
 
+DEVICE_FAILS = "device_fails"
+
 
 @dataclass(frozen=True)
 class Kind:
@@ -146,18 +148,24 @@ OF_THE_NODE: Mapping[str, Kind] = {
         is_confidential=True,
     ),
     "key_service_fails": Kind(
-        "the next start could not open the [sealed keys](../how-to/seal-keys.md)", checklist="keys"
+        "the next start could not open the [sealed keys](../how-to/seal-keys.md), or its unit or container lacks the "
+        "credentials with which the device signs now",
+        checklist="keys",
     ),
-    "device_fails": Kind(
+    DEVICE_FAILS: Kind(
         "the [device with its validator key](../how-to/sign-in-an-hsm.md) is away, locked or needs over 2 s, so the "
-        "node does not vote",
+        "node does not vote. `up` fails if the node is a validator",
         checklist="keys",
     ),
     "device_slow": Kind("that device needs over 0.3 s for a signature", warning=True, checklist="keys"),
     "key_not_in_device": Kind(
         "its validator key is on its disk despite `keys.validator`", warning=True, checklist="keys"
     ),
-    "key_token_expires": Kind("its token for the key service expires soon", warning=True, checklist="keys"),
+    "key_token_expires": Kind(
+        "its token for the key service expires soon, or ends with the login of its creator",
+        warning=True,
+        checklist="keys",
+    ),
     "backup_failed": Kind("its last [scheduled backup](../how-to/backup.md) failed", checklist="backups"),
     "backup_overdue": Kind("a scheduled backup has not arrived in time", checklist="backups"),
     "backups_apart": Kind("it is a restored copy, and keeps its backups apart", warning=True, checklist="backups"),

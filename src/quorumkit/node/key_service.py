@@ -13,22 +13,22 @@ import os
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
 from quorumkit.errors import CorruptFileError, KeyServiceError, QuorumkitError
 from quorumkit.model.device_key import DeviceKey, device_keys
 from quorumkit.model.health import label_of
-from quorumkit.model.problems import Problem
+from quorumkit.model.problems import DEVICE_FAILS, Problem
 from quorumkit.model.seal import give_credentials, is_open, own_credentials, read_seal, unwrap, using_credentials
 from quorumkit.node.control import Methods
 from quorumkit.node.log import restart_on_error
 from quorumkit.node.node import Node
 from quorumkit.node.sealing import SERVICE_FAILS, TOKEN_EXPIRES, WAITING, manage_keys
-from quorumkit.util.credentials import Credentials, updated
+from quorumkit.util.credentials import UNIT_MARK, Credentials, updated
 from quorumkit.util.key_services import key_service
-from quorumkit.util.key_services.tokens import unattended
+from quorumkit.util.key_services.tokens import Token, unattended
 from quorumkit.util.key_services.vault import Lease, Vault
 from quorumkit.util.tasks import wait_for_event
 
@@ -60,7 +60,11 @@ class KeyServiceWatch:
     def __init__(self) -> None:
         unattended.set()
         # systemd names the process that it has started: this one, or the `up` that has started this one.
-        self._by_systemd = os.environ.get("SYSTEMD_EXEC_PID") in (str(os.getpid()), str(os.getppid()))
+        self._by_systemd = os.environ.get(UNIT_MARK) in (str(os.getpid()), str(os.getppid()))
+        self._of_unit: Credentials | None = None
+        """The unit's environment, if its `up` has run again since this program started."""
+        self._refused: dict[Node, Problem] = {}
+        """The problem that a node would have with the last credentials that it was offered."""
         self._attached: asyncio.Queue[Node] = asyncio.Queue()
         self._outlooks: dict[Node, _Outlook] = {}
         self._wake: dict[Node, asyncio.Event] = {}
@@ -90,6 +94,8 @@ class KeyServiceWatch:
             return found
 
         async def credentials(offered: Credentials) -> None:
+            if UNIT_MARK in offered:
+                self._of_unit = offered
             await self._offer(offered, [*self._outlooks])
 
         return {"node_keys": own_keys, "node_credentials": credentials}
@@ -107,16 +113,29 @@ class KeyServiceWatch:
             self._wake[node].clear()
             await self._check(node)
 
+    def _manager(self, node: Node) -> str | None:
+        """Returns what starts a node with an environment of its own, whatever a command has passed since."""
+        return "systemd unit" if self._by_systemd else "container" if node.directory == Path("/node") else None
+
     async def _check(self, node: Node) -> None:
-        # A container or a unit starts again with its own environment, whatever a command has passed since.
-        manager = "systemd unit" if self._by_systemd else "container" if node.directory == Path("/node") else None
+        manager = self._manager(node)
         async with self._checking[node]:  # a slow check would otherwise overwrite the result of a later one
-            credentials = dict(os.environ) if manager else own_credentials()
-            outlook = await asyncio.to_thread(_look_ahead, node.directory, credentials, _remedy(manager))
-        if outlook.problem and outlook.problem != self._outlooks[node].problem:
-            node.log("WARN", f"{node.status.name}: {outlook.problem}")
+            credentials = own_credentials()
+            at_start = (self._of_unit or dict(os.environ)) if manager else credentials
+            outlook = await asyncio.to_thread(_look_ahead, node.directory, credentials, _remedy(manager), at_start)
+        if outlook.problem != self._outlooks[node].problem:
+            self._refused.pop(node, None)
+            if outlook.problem:
+                node.log("WARN", f"{node.status.name}: {outlook.problem}")
         self._outlooks[node] = outlook
-        node.problems.set("key service", [each for each in (outlook.problem, _key_outside_device(node)) if each])
+        self._report(node)
+
+    def _report(self, node: Node) -> None:
+        problem, refused = self._outlooks[node].problem, self._refused.get(node)
+        if problem and refused and refused.text != problem.text:
+            text = f"{problem.text}. With the credentials of the last command, {refused.text}"
+            problem = replace(problem, text=text, remedy=refused.remedy)
+        node.problems.set("key service", [each for each in (problem, _key_outside_device(node)) if each])
 
     async def _offer(self, offered: Credentials, nodes: list[Node]) -> None:
         task = asyncio.create_task(self._take_if_needed(offered, nodes))
@@ -131,12 +150,16 @@ class KeyServiceWatch:
         for node in nodes:
             await self._check(node)
             outlook = self._outlooks[node]
-            if outlook.problem:
-                candidate = updated(own_credentials(), offered)
-                trial = (await asyncio.to_thread(_look_ahead, node.directory, candidate, "")).problem
+            if outlook.problem and offered:
+                candidate, remedy = updated(own_credentials(), offered), _remedy(self._manager(node))
+                trial = (await asyncio.to_thread(_look_ahead, node.directory, candidate, remedy)).problem
+                self._refused.pop(node, None)
                 if trial is None or (trial.warning and not outlook.problem.warning):
                     give_credentials(offered)
                     await self._check(node)
+                else:
+                    self._refused[node] = trial
+                    self._report(node)
             elif (node.status.error or "").startswith(WAITING) and (outlook.pause is None or not node.has_record):
                 give_credentials(offered)
             self._wake[node].set()  # the pause may have changed
@@ -164,12 +187,18 @@ def _key_outside_device(node: Node) -> Problem | None:
     return None
 
 
-def _look_ahead(directory: Path, credentials: Credentials, remedy: str) -> _Outlook:
-    """Checks all services of a node, and returns the worst problem."""
-    found = []
+def _look_ahead(
+    directory: Path, credentials: Credentials, remedy: str, at_start: Credentials | None = None
+) -> _Outlook:
+    """Checks all services of a node, and returns the worst problem. `at_start` are the credentials that its next start
+    will have, if they are not the present ones."""
+    found, at_start = [], credentials if at_start is None else at_start
     with contextlib.suppress(CorruptFileError):  # the probe of the node's files reports it
-        found += [_try_device(key, credentials, remedy) for key in device_keys(directory)]
-    found.append(_try_seal(directory, credentials, remedy))
+        for key in device_keys(directory):
+            found.append(now := _try_device(key, credentials, remedy))
+            if at_start != credentials and not (now.problem and not now.problem.warning):
+                found.append(_try_device_at_start(key, credentials, at_start, remedy))
+    found.append(_try_seal(directory, at_start, remedy))
     problems = [each.problem for each in found if each.problem]
     pause = min((each.pause for each in found if each.pause is not None), default=None)
     return _Outlook(min(problems, key=lambda problem: problem.warning, default=None), pause)
@@ -187,11 +216,27 @@ def _try_device(key: DeviceKey, credentials: Credentials, remedy: str) -> _Outlo
     except KeyServiceError as error:
         advice = [error.hint, "the node votes again by itself once the device signs", remedy]
         text = f"its validator key in {key.address} cannot sign: {error.message}"
-        return _Outlook(Problem("device_fails", text, "; ".join(filter(None, advice))), _PAUSE_AFTER_FAILURE)
+        return _Outlook(Problem(DEVICE_FAILS, text, "; ".join(filter(None, advice))), _PAUSE_AFTER_FAILURE)
     token = _renew_token(key.address, credentials, remedy, "it cannot vote after that")
     text = f"its validator key in {key.address} needs over {_SLOW:g} s for a signature, which slows blocks"
     slow = Problem("device_slow", text, "check the device's load, and the way to it") if is_always_slow else None
     return _Outlook(token.problem or slow, min(token.pause or _DEVICE_PAUSE, _DEVICE_PAUSE))
+
+
+def _try_device_at_start(key: DeviceKey, credentials: Credentials, at_start: Credentials, remedy: str) -> _Outlook:
+    """Checks that a device which signs with a command's credentials will also sign with those of the next start."""
+    try:
+        if not isinstance(service := key_service(key.address), Token):
+            with using_credentials(at_start):
+                key.probe()
+        elif service.library_and_pin(at_start) != service.library_and_pin(credentials):
+            # A trial would end the session that signs, and a wrong PIN would prevent the next login.
+            raise KeyServiceError("that start has another library or PIN, or none")
+    except KeyServiceError as error:
+        text = f"after its next start, its validator key in {key.address} could not sign: {error.message}"
+        problem = Problem(SERVICE_FAILS, text, "; ".join(filter(None, [error.hint, remedy])))
+        return _Outlook(problem, _PAUSE_AFTER_FAILURE)
+    return _renew_token(key.address, at_start, remedy, "it cannot vote after a later start")
 
 
 def _try_seal(directory: Path, credentials: Credentials, remedy: str) -> _Outlook:
@@ -222,16 +267,19 @@ def _renew_token(address: str, credentials: Credentials, remedy: str, effect: st
 def _expiry(lease: Lease, credentials: Credentials, remedy: str, effect: str) -> Problem | None:
     # An agent may replace the token in a file, which it does late in the token's life.
     notice = _NOTICE if credentials.get("VAULT_TOKEN") else min(_NOTICE, lease.whole / 4)
-    if not lease.is_final or lease.left > notice:
+    if lease.at_most <= notice:
+        day = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(time.time() + lease.at_most))
+        text = f"its token for Vault expires at {day}, and {effect}"
+    elif lease.has_parent:
+        text = f"its token for Vault ends together with the login that has created it, and {effect}"
+    else:
         return None
-    day = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(time.time() + lease.left))
-    text = f"its token for Vault expires at {day}, and {effect}"
-    return Problem(TOKEN_EXPIRES, text, f"create a periodic token, which the node renews; {remedy}")
+    return Problem(TOKEN_EXPIRES, text, f"create one with `vault token create -orphan -period=768h`; {remedy}")
 
 
 def _remedy(manager: str | None) -> str:
     if manager == "container":
         return "new credentials go into `quorumkit up --restart`, or into the pod's Secret before its restart"
-    if manager:
-        return f"new credentials go into its {manager}, which must then be restarted"
-    return "new credentials go into the environment of `up`"
+    if manager:  # systemd stops nothing when it restarts a unit that has failed
+        return f"put new credentials into its {manager}'s EnvironmentFile, run `quorumkit down`, and restart the unit"
+    return "give new credentials to `quorumkit up`, after `quorumkit down` if a library's own variables have changed"

@@ -13,6 +13,7 @@ from quorumkit.model.seal import own_credentials, read_seal
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.node_program import NodeProgram
 from quorumkit.util.commands import without_secrets
+from quorumkit.util.credentials import UNIT_MARK, is_started_by_systemd, with_absolute_paths
 
 
 async def pass_credentials(
@@ -29,7 +30,7 @@ async def pass_credentials(
         with contextlib.suppress(NotRunningError, RpcError):  # RpcError: it is starting, or of an earlier release
             await program.call("node_credentials", shell_credentials())
 
-    if _services(spec, nodes):
+    if key_services_of(spec, nodes):
         try:
             await try_pin(spec, nodes)
         except KeyServiceError:
@@ -42,8 +43,9 @@ async def pass_credentials(
 def shell_credentials() -> dict[str, str]:
     """Returns this command's environment, for a node program in another working directory."""
     found = without_secrets(own_credentials())
-    files = [name for name in ("VAULT_TOKEN_FILE", "VAULT_CACERT") if found.get(name)]
-    return found | {name: str(Path(found[name]).absolute()) for name in files}
+    if not is_started_by_systemd():
+        found.pop(UNIT_MARK, None)
+    return with_absolute_paths(found)
 
 
 async def try_pin(spec: NetworkSpec, nodes: Sequence[Path], new_service: str | None = None) -> None:
@@ -54,13 +56,14 @@ async def try_pin(spec: NetworkSpec, nodes: Sequence[Path], new_service: str | N
     """
     from quorumkit.util.key_services.tokens import Token
 
-    for address in {new_service} if new_service else _services(spec, nodes):
+    for address in {new_service} if new_service else key_services_of(spec, nodes):
         if address.startswith("pkcs11:"):
             with contextlib.suppress(ValueError):  # the node reports a damaged address
                 await asyncio.to_thread(Token.at(address).log_in, own_credentials())
 
 
-def _services(spec: NetworkSpec, nodes: Sequence[Path]) -> set[str]:
+def key_services_of(spec: NetworkSpec, nodes: Sequence[Path]) -> set[str]:
+    """Returns the addresses of the services that the spec names, or that the nodes in these directories use."""
     found = {*spec.keys.services} if spec.keys else set()
     for node in nodes:
         with contextlib.suppress(QuorumkitError, OSError):  # the node reports a seal that it cannot read

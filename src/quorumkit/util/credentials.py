@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -12,8 +13,22 @@ Credentials = Mapping[str, str]
 
 _PREFIXES = ("VAULT_", "BAO_", "QUORUMKIT_PKCS11_", "QUORUMKIT_SEAL_", "AWS_", "AZURE_", "GOOGLE_", "CLOUDSDK_")
 
+UNIT_MARK = "SYSTEMD_EXEC_PID"
+"""systemd sets it to the pid of the process that it starts. Other processes only inherit it."""
+
+WRONG_PIN = 78
+"""The exit code of a unit's command if a token refuses the PIN. systemd calls it CONFIG."""
+
 _SUPERSEDED = {"VAULT_TOKEN_FILE": "VAULT_TOKEN", "AWS_ACCESS_KEY_ID": "AWS_SESSION_TOKEN"}
 """For a variable, another one whose earlier value would hide it or spoil it."""
+
+_OF_FILES = (
+    *("VAULT_TOKEN_FILE", "VAULT_CACERT", "SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"),
+    *("AWS_CA_BUNDLE", "AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"),
+    *("GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT", "AZURE_FEDERATED_TOKEN_FILE"),
+    *("SOFTHSM2_CONF", "YUBIHSM_PKCS11_CONF", "KMS_PKCS11_CONFIG", "ChrystokiConfigurationPath"),
+)
+"""Variables whose value is a path."""
 
 _OF_AWS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ENDPOINT_URL")
 
@@ -39,6 +54,11 @@ OF_OBJECT_STORES = (
 """Variables that a container gets for its scheduled backups."""
 
 
+def is_started_by_systemd() -> bool:
+    """Whether this very process is a unit's command."""
+    return os.environ.get(UNIT_MARK) == str(os.getpid())
+
+
 def store_authority(environment: Credentials) -> str:
     """Returns the certificates of an S3 server's private authority; empty if the environment names none.
 
@@ -54,6 +74,14 @@ def store_authority(environment: Credentials) -> str:
     if "-----BEGIN CERTIFICATE-----" not in text:
         raise UsageError(f"AWS_CA_BUNDLE: {path}: has no certificate in the format PEM")
     return text
+
+
+def with_absolute_paths(environment: Credentials) -> dict[str, str]:
+    """Returns an environment that names the same files in every working directory."""
+    return {
+        name: str(Path(value).absolute()) if value and name in _OF_FILES else value
+        for name, value in environment.items()
+    }
 
 
 def without_credentials(environment: Mapping[str, str]) -> dict[str, str]:

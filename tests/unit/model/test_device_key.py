@@ -88,6 +88,21 @@ def test_signature_of_another_key_is_refused(tmp_path, device):
         key.sign(b"vote")
 
 
+def test_key_knows_how_long_its_device_needs(tmp_path, device):
+    (tmp_path / "device.delay").write_text("0.2")
+    assert DeviceKey(device, b"").usual_seconds() == 0
+    assert DeviceKey.at(device).usual_seconds() >= 0.2
+
+
+def test_program_that_hangs_once_does_not_block_the_next_signature(tmp_path, device):
+    key = DeviceKey.at(device)
+    (tmp_path / "device.delay").write_text("15")
+    with pytest.raises(KeyServiceError):
+        key.sign(b"vote", 0.5)
+    (tmp_path / "device.delay").unlink()
+    assert key.has_signed(b"vote", key.sign(b"vote", 10))
+
+
 def test_device_that_hangs_gets_one_request(monkeypatch):
     requests, release = [], threading.Event()
     service = SimpleNamespace(sign=lambda *arguments: requests.append(1) or release.wait())

@@ -7,6 +7,8 @@ import contextlib
 import os
 import threading
 import time
+from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -37,6 +39,11 @@ class Watched:
         self.node = Node(directory, override=None, log=logs.sink("node", alone=False), changed=self.changed.set)
         self.watch.attach(self.node)
         self.methods = self.watch.methods(lambda name: self.node)
+
+    @property
+    def problem(self):
+        (problem,) = self.node.problems.all
+        return problem
 
     async def offer(self, **credentials):
         await self.methods["node_credentials"](credentials)
@@ -98,7 +105,43 @@ async def test_periodic_token_outlives_its_period(vault, watched):
 
 
 @needs_vault
-@pytest.mark.parametrize("options", [{"ttl": "24h", "renewable": False}, {"ttl": "24h", "type": "batch"}])
+async def test_token_that_ends_with_its_creator_is_reported(vault, watched):
+    vault.post("sys/policies/acl/admin", {"policy": 'path "*" { capabilities = ["read", "update", "sudo"] }'})
+    admin = replace(vault, token=vault.new_token(policies=["admin"]))
+    child, orphan = admin.new_token(period="768h", no_parent=False), admin.new_token(period="768h")
+    async with watched(None, vault.validator_key(), VAULT_TOKEN=child) as node:
+        assert await node.offer() == [("key_token_expires", True)]
+        assert "the login that has created it" in str(node.problem) and "-orphan" in node.problem.remedy
+        assert await node.offer(VAULT_TOKEN=orphan) == []
+        vault.revoke(admin.token)
+        assert await node.offer() == []
+
+
+@needs_vault
+async def test_limit_of_the_server_is_found_without_extending_the_token(vault, watched):
+    vault.post("auth/token/roles/periodic", {"token_period": "1h", "orphan": True})
+    limited = vault.new_token(ttl="1h")
+    periodic = vault.post("auth/token/create/periodic", {"policies": ["node"]})["auth"]["client_token"]
+    vault.post("sys/auth/token/tune", {"default_lease_ttl": "1h", "max_lease_ttl": "48h"})
+    try:
+        async with watched(vault.key, VAULT_TOKEN=limited) as node:
+            assert await node.offer() == [("key_token_expires", True)]
+            assert vault.post("auth/token/lookup", {"token": limited})["data"]["ttl"] <= 3600
+            assert await node.offer(VAULT_TOKEN=periodic) == [], "Vault's description of it has no period"
+    finally:
+        vault.post("sys/auth/token/tune", {"default_lease_ttl": "768h", "max_lease_ttl": "768h"})
+
+
+@needs_vault
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"ttl": "24h", "renewable": False},
+        {"ttl": "24h", "type": "batch"},
+        {"ttl": "1h", "explicit_max_ttl": "48h"},
+        {"period": "1h", "explicit_max_ttl": "48h"},
+    ],
+)
 async def test_token_that_ends_soon_is_reported_unasked_and_replaced(vault, watched, options):
     async with watched(vault.key, VAULT_TOKEN=vault.new_token(**options)) as node:
         await asyncio.wait_for(node.changed.wait(), 60)
@@ -124,8 +167,41 @@ async def test_program_gets_the_variables_of_the_command_but_a_unit_starts_witho
     async with watched(None, SYSTEMD_EXEC_PID=str(os.getpid() if by_systemd else 0)) as node:
         wanted = {"seal": """command:sh -c 'test -n "$CLOUD_KEY" && cat'"""}
         await node.methods["node_keys"]("node", {"action": "seal", "wanted": wanted, "credentials": {"CLOUD_KEY": "k"}})
-        assert ["into its systemd unit" in problem.remedy for problem in node.node.problems.all] == [True] * by_systemd
+        assert ["into its systemd unit's EnvironmentFile" in problem.remedy for problem in node.node.problems.all] == [
+            True
+        ] * by_systemd
         assert "CLOUD_KEY" not in os.environ
+
+
+@needs_vault
+async def test_node_says_why_offered_credentials_fail(vault, watched):
+    async with watched(None, vault.validator_key(), VAULT_TOKEN=vault.token) as node:
+        del os.environ["VAULT_TOKEN"]
+        for offered in ({"VAULT_TOKEN": "mistyped"}, {}):  # an empty offer only asks for a check
+            assert await node.offer(**offered) == [("device_fails", False)]
+            before, _, after = node.problem.text.partition("With the credentials of the last command")
+            assert "there is no token" in before and "permission denied" in after
+            assert "the token must be valid" in node.problem.remedy
+        assert await node.offer(VAULT_TOKEN=vault.token) == []
+
+
+@needs_vault
+async def test_device_signs_with_credentials_that_its_unit_lacks(vault, watched):
+    device, unit = vault.validator_key(), {"SYSTEMD_EXEC_PID": str(os.getpid())}
+    async with watched(None, device, VAULT_TOKEN=vault.token, **unit) as node:
+        del os.environ["VAULT_TOKEN"]
+        assert await node.offer(VAULT_TOKEN=vault.token) == [("key_service_fails", False)]
+        assert node.problem.text.startswith("after its next start") and "EnvironmentFile" in node.problem.remedy
+        assert await node.offer(VAULT_TOKEN=vault.token, **unit) == [], "the unit has repeated `up` with a new file"
+
+
+def test_pin_of_the_next_start_is_not_tried_while_another_signs():
+    key = Mock(address="pkcs11:token=nodes;object=validator?module-path=/none.so")
+    outlook = key_service._try_device_at_start(
+        key, {"QUORUMKIT_PKCS11_PIN": "new"}, {"QUORUMKIT_PKCS11_PIN": "old"}, ""
+    )
+    assert "another library or PIN" in outlook.problem.text
+    key.probe.assert_not_called()
 
 
 async def test_slow_check_does_not_hide_the_result_of_a_later_one(watched, monkeypatch):

@@ -1,19 +1,26 @@
-"""Key rotation and certificates, with a real Vault."""
+"""Key rotation, certificates and lost connections, with a real Vault."""
 
 from __future__ import annotations
 
+import contextlib
+import select
+import socket
+import socketserver
 import ssl
 import subprocess
+import threading
 
 import pytest
 
 from quorumkit.cli.main import run
 from quorumkit.errors import KeyServiceError
 from quorumkit.model import seal
+from quorumkit.model.device_key import VOTE_TIMEOUT, DeviceKey
 from quorumkit.util.key_services import key_service
 from support import key_services
 from support.certificates import authority
 from support.key_services import needs_vault, running_vault
+from support.ports import free_ports
 
 pytestmark = needs_vault
 
@@ -62,3 +69,48 @@ def test_intermediate_authority_without_key_usage_is_accepted_with_the_defaults_
         assert service.unwrap(service.wrap(b"secret", trusting), trusting) == b"secret"
         with pytest.raises(KeyServiceError, match="certificate verify failed"):
             service.wrap(b"secret", credentials | {"VAULT_CACERT": str(authority(tmp_path / "other") / "ca.pem")})
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("setting", ["min_decryption_version", "min_encryption_version"])
+def test_version_below_a_minimum_names_the_way_back(setting, tmp_path, monkeypatch):
+    with running_vault(tmp_path) as vault:
+        monkeypatch.setenv("VAULT_TOKEN", vault.token)
+        key = DeviceKey.at(vault.validator_key())
+        vault.post("transit/keys/validator/rotate")
+        vault.post("transit/keys/validator/config", {setting: 2})
+        with pytest.raises(KeyServiceError) as raised:
+            key.sign(b"vote")
+        assert setting in raised.value.hint and "transit/keys/validator/config" in raised.value.hint
+        vault.post("transit/keys/validator/config", {setting: 1})
+        assert key.has_signed(b"vote", key.sign(b"vote"))
+
+
+@contextlib.contextmanager
+def firewall(port):
+    """Yields a server that passes connections on to a port. It swallows the data of those that are in its `lost`."""
+
+    class Passage(socketserver.BaseRequestHandler):
+        def handle(self):
+            server.passing.append(self)
+            with socket.create_connection(("127.0.0.1", port)) as behind, contextlib.suppress(ConnectionError):
+                other = {self.request: behind, behind: self.request}
+                while data := (source := select.select([*other], [], [])[0][0]).recv(65536):
+                    if self not in server.lost:
+                        other[source].sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", free_ports(1)[0]), Passage) as server:
+        server.daemon_threads, server.passing, server.lost = True, [], []
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.mark.costly
+def test_connection_that_is_lost_without_a_word_costs_no_vote(tmp_path, monkeypatch):
+    with running_vault(tmp_path) as vault, firewall(vault.port) as between:
+        monkeypatch.setenv("VAULT_TOKEN", vault.token)
+        key = DeviceKey.at(vault.validator_key().replace(str(vault.port), str(between.server_address[1])))
+        between.lost = [*between.passing]
+        assert key.has_signed(b"vote", key.sign(b"vote", VOTE_TIMEOUT))
+        assert len(between.passing) == len(between.lost) + 1

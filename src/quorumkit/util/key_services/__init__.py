@@ -27,8 +27,8 @@ class KeyService(Protocol):
         """Returns the public half of an ed25519 key, and its newest version if the service has versions."""
         ...
 
-    def sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
-        """Signs with that version of an ed25519 key."""
+    def sign(self, message: bytes, version: int | None, credentials: Credentials, timeout: float = ...) -> bytes:
+        """Signs with that version of an ed25519 key. Gives up after about `timeout` seconds, if the service can."""
         ...
 
 

@@ -38,26 +38,27 @@ class Program:
         return cls(words)
 
     def wrap(self, secret: bytes, credentials: Credentials) -> str:
-        return self._run("wrap", encoded(secret), credentials)
+        return self._run("wrap", encoded(secret), credentials, TIMEOUT)
 
     def unwrap(self, wrapped: str, credentials: Credentials) -> bytes:
-        return self._bytes_from("unwrap", wrapped, credentials)
+        return self._bytes_from("unwrap", wrapped, credentials, TIMEOUT)
 
     def public_key(self, credentials: Credentials) -> tuple[bytes, int | None]:
-        if len(key := self._bytes_from("public-key", "", credentials).removeprefix(_ED25519_IN_DER)) != ED25519_BYTES:
+        key = self._bytes_from("public-key", "", credentials, TIMEOUT).removeprefix(_ED25519_IN_DER)
+        if len(key) != ED25519_BYTES:
             raise KeyServiceError(f"{self.words[0]} public-key did not print an ed25519 key")
         return key, None
 
-    def sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
-        return self._bytes_from("sign", encoded(message), credentials)
+    def sign(self, message: bytes, version: int | None, credentials: Credentials, timeout: float = TIMEOUT) -> bytes:
+        return self._bytes_from("sign", encoded(message), credentials, timeout)
 
-    def _bytes_from(self, action: str, line: str, credentials: Credentials) -> bytes:
+    def _bytes_from(self, action: str, line: str, credentials: Credentials, timeout: float) -> bytes:
         try:
-            return base64.b64decode("".join(self._run(action, line, credentials).split()), validate=True)
+            return base64.b64decode("".join(self._run(action, line, credentials, timeout).split()), validate=True)
         except ValueError:
             raise KeyServiceError(f"{self.words[0]} {action} did not print base64") from None
 
-    def _run(self, action: str, line: str, credentials: Credentials) -> str:
+    def _run(self, action: str, line: str, credentials: Credentials, timeout: float) -> str:
         what = f"{self.words[0]} {action}"
         try:
             with _home_off_the_volume(credentials) as environment:
@@ -66,7 +67,7 @@ class Program:
                     input=f"{line}\n".encode(),
                     env=environment,
                     capture_output=True,
-                    timeout=TIMEOUT,
+                    timeout=timeout,
                     check=False,
                 )
             if done.returncode:
@@ -74,7 +75,7 @@ class Program:
                 raise KeyServiceError(f"{what} failed: {one_line(last) or f'exit code {done.returncode}'}")
             return done.stdout.decode(errors="replace").strip()
         except subprocess.TimeoutExpired:
-            raise KeyServiceError(f"{what} did not end in {TIMEOUT:g} s") from None
+            raise KeyServiceError(f"{what} did not end in {timeout:g} s") from None
         except OSError as error:
             raise KeyServiceError(f"{self.words[0]} cannot be run: {error.strerror}") from None
 

@@ -8,13 +8,13 @@ import os
 import re
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 from urllib.parse import unquote, unquote_to_bytes
 
 from quorumkit.errors import KeyServiceError
-from quorumkit.util.credentials import Credentials
-from quorumkit.util.key_services.common import ED25519_BYTES, encoded, file_text, parse_options
+from quorumkit.util.credentials import WRONG_PIN, Credentials, is_started_by_systemd
+from quorumkit.util.key_services.common import ED25519_BYTES, TIMEOUT, encoded, file_text, parse_options
 from quorumkit.util.reporting import one_line
 
 _IV_BYTES = 16
@@ -24,8 +24,16 @@ _TOKEN_LOCK = threading.Lock()
 """A login holds for all sessions of a process, so one request runs at a time."""
 _WRONG_PINS: set[tuple[str, str]] = set()
 """Tokens and the PINs that they have refused. A token locks itself after a few wrong PINs, so none is tried twice."""
-_sessions: dict[tuple[str, str, str], Any] = {}
+_sessions: dict[tuple[str, str, str | None], _Login] = {}
 """The session that is logged in, by library, token and PIN. Only that of a signature stays open, for the next one."""
+
+_VENDOR_DEFINED = 0x80000000
+_LUNA_EDWARDS, _LUNA_EDDSA = _VENDOR_DEFINED + 0x12, _VENDOR_DEFINED + 0xC03
+"""The numbers of CKK_EC_EDWARDS and CKM_EDDSA in the headers of Thales Luna, which differ from the standard's."""
+_NOT_PERMITTED = " 0x68"
+"""The end of python-pkcs11's message for CKR_KEY_FUNCTION_NOT_PERMITTED, for which it has no class."""
+_ALLOW_SIGNING = "allow it with the device's own tool, or create a key that may sign"
+_CHECK_LIBRARY = "check that the device is attached, and the settings and variables of its library"
 
 unattended = threading.Event()
 """Set in a node program, which does not log in to a token after a failed login: all nodes may have the wrong PIN."""
@@ -47,6 +55,21 @@ _SELECTORS: dict[str, Callable[[Any, Any], object]] = {
 
 class WrongPinError(KeyServiceError):
     """A token refuses the PIN."""
+
+
+class UnitPinError(WrongPinError):
+    """A token refuses the PIN of a systemd unit. The exit code keeps systemd from trying it again and again."""
+
+    exit_code = WRONG_PIN
+
+
+@dataclass
+class _Login:
+    """An open session."""
+
+    session: Any
+    signers: dict[tuple[str | None, bytes | None], Callable[[bytes], bytes]] = field(default_factory=dict)
+    """The keys that it has found, by label and id. A search takes several requests to the device."""
 
 
 @dataclass(frozen=True)
@@ -102,20 +125,20 @@ class Token:
             return bytes(temporary[Attribute.VALUE])
 
     def public_key(self, credentials: Credentials) -> tuple[bytes, int | None]:
-        with self._session(credentials) as session:
-            from pkcs11 import Attribute, NoSuchKey
+        with self._login(credentials) as login:
+            from pkcs11 import Attribute
 
-            point = bytes(self._only_key(session, "PUBLIC_KEY")[Attribute.EC_POINT])
-            if point[:-ED25519_BYTES] not in (b"", bytes([4, ED25519_BYTES])):  # bare, or an octet string of DER
-                raise NoSuchKey("its curve is not ed25519")
-            return point[-ED25519_BYTES:], None
+            point = bytes(self._only_key(login.session, "PUBLIC_KEY")[Attribute.EC_POINT])
+        if point[:-ED25519_BYTES] not in (b"", bytes([4, ED25519_BYTES])):  # bare, or an octet string of DER
+            raise self._key_error("its curve is not ed25519")
+        return point[-ED25519_BYTES:], None
 
-    def sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
+    def sign(self, message: bytes, version: int | None, credentials: Credentials, timeout: float = TIMEOUT) -> bytes:
         def attempt() -> bytes:
-            with self._session(credentials, stays_open=True) as session:
-                from pkcs11 import Mechanism
-
-                return bytes(self._only_key(session, "PRIVATE_KEY").sign(message, mechanism=Mechanism.EDDSA))
+            with self._login(credentials, stays_open=True) as login:
+                if (name := (self.label, self.id)) not in login.signers:
+                    login.signers[name] = self._signer(login.session)
+                return login.signers[name](message)
 
         if _sessions:
             with contextlib.suppress(KeyServiceError):  # the token may have ended the session
@@ -136,6 +159,15 @@ class Token:
         except KeyServiceError:
             pass  # the node reports it, if it has the same trouble
 
+    def library_and_pin(self, credentials: Credentials) -> tuple[str, str | None]:
+        """Returns all that a login takes from the address and the credentials. Raises KeyServiceError."""
+        module = self.options.get("module-path") or credentials.get("QUORUMKIT_PKCS11_MODULE")
+        if not module:
+            hint = "add ?module-path=LIBRARY to the address, or set QUORUMKIT_PKCS11_MODULE"
+            raise KeyServiceError("the token's library is not named", hint=hint)
+        source = self.options.get("pin-source", "").removeprefix("file:")
+        return module, file_text(unquote(source), "the PIN") if source else credentials.get("QUORUMKIT_PKCS11_PIN")
+
     def _require(self, key: Any, *uses: str) -> None:
         from pkcs11 import Attribute
 
@@ -143,82 +175,153 @@ class Token:
             hint = "it must allow encrypt and decrypt, or wrap and unwrap"
             raise KeyServiceError(f"the key in the token {self._name} does not allow this use", hint=hint)
 
+    def _signer(self, session: Any) -> Callable[[bytes], bytes]:
+        """Finds the private key, and returns a function that signs with it."""
+        from pkcs11 import Attribute, FunctionRejected, Mechanism, MechanismInvalid, PKCS11Error
+
+        key, mechanism = self._only_key(session, "PRIVATE_KEY"), Mechanism.EDDSA
+        if not hasattr(key, "sign"):  # python-pkcs11 has read CKA_SIGN
+            raise self._key_error("it may not sign, as its attribute CKA_SIGN is false", _ALLOW_SIGNING)
+        if key[Attribute.KEY_TYPE] == _LUNA_EDWARDS and _LUNA_EDDSA in session.token.slot.get_mechanisms():
+            mechanism = int.__new__(Mechanism, _LUNA_EDDSA)  # python-pkcs11 takes only this type, which lacks it
+            mechanism._name_, mechanism._value_ = "LUNA_EDDSA", _LUNA_EDDSA
+
+        def sign(message: bytes) -> bytes:
+            try:
+                return bytes(key.sign(message, mechanism=mechanism))
+            except MechanismInvalid:
+                raise self._lacks_eddsa() from None
+            except PKCS11Error as error:
+                if isinstance(error, FunctionRejected) or str(error).endswith(_NOT_PERMITTED):
+                    raise self._key_error("it may not sign, or not for this user", _ALLOW_SIGNING) from None
+                raise
+
+        return sign
+
     @contextlib.contextmanager
     def _key(self, credentials: Credentials) -> Iterator[Any]:
         """Logs in, and yields the AES key."""
-        with self._session(credentials) as session:
-            yield self._only_key(session, "SECRET_KEY")
+        with self._login(credentials) as login:
+            yield self._only_key(login.session, "SECRET_KEY")
 
     @contextlib.contextmanager
-    def _session(self, credentials: Credentials, *, stays_open: bool = False) -> Iterator[Any]:
-        """Logs in. Turns the library's errors, also inside the block, into KeyServiceError."""
+    def _login(self, credentials: Credentials, *, stays_open: bool = False) -> Iterator[_Login]:
+        """Yields an open session. Turns the library's errors, also inside the block, into KeyServiceError."""
         try:
             import pkcs11
         except ImportError:
             hint = "pip install 'quorumkit[pkcs11]'; a container needs an image of your own with it"
             raise KeyServiceError("PKCS#11 needs python-pkcs11", hint=hint) from None
 
-        module = self.options.get("module-path") or credentials.get("QUORUMKIT_PKCS11_MODULE")
-        if not module:
-            hint = "add ?module-path=LIBRARY to the address, or set QUORUMKIT_PKCS11_MODULE"
-            raise KeyServiceError("the token's library is not named", hint=hint)
-        source = self.options.get("pin-source", "").removeprefix("file:")
-        pin = file_text(unquote(source), "the PIN") if source else credentials.get("QUORUMKIT_PKCS11_PIN")
-        if not pin:
-            raise KeyServiceError(f"there is no PIN for the token {self._name}", hint="set QUORUMKIT_PKCS11_PIN")
+        module, pin = self.library_and_pin(credentials)
         with _TOKEN_LOCK:
-            library = None
+            if (self._name, pin) in _WRONG_PINS:
+                raise self._wrong_pin()
+            library, name = self._library(module), (module, self._name, pin)
             try:
-                if (self._name, pin) not in _WRONG_PINS:
-                    library, login = pkcs11.lib(module), (module, self._name, pin)
-                    if not (stays_open and login in _sessions):
-                        _log_out()
-                        _sessions[login] = self._token(library).open(user_pin=pin)
-                    try:
-                        yield _sessions[login]
-                    finally:
-                        if not stays_open:
-                            _log_out()
-                    return
-            except (pkcs11.PinIncorrect, pkcs11.PinLenRange, pkcs11.PinInvalid):
-                _WRONG_PINS.add((self._name, pin))
-            except (pkcs11.PKCS11Error, RuntimeError, OSError) as error:
+                if not (stays_open and name in _sessions):
+                    _log_out()
+                    _sessions[name] = _Login(self._open(self._token(library), pin))
+                yield _sessions[name]
+            except (KeyServiceError, RuntimeError, OSError) as error:  # RuntimeError includes the library's errors
                 _log_out()
-                if library is not None:
-                    library.finalize()  # so that the next attempt sees a token that was attached meanwhile
-                reason, key = one_line(str(error) or type(error).__name__), self.label or (self.id or b"").hex()
-                raise KeyServiceError(f"the token {self._name}, key {key}: {reason}") from None
-        raise WrongPinError(f"the token {self._name} refuses the PIN", hint="this PIN is not tried again")
+                with contextlib.suppress(pkcs11.PKCS11Error):
+                    library.finalize()  # so that the next attempt sees a token or a key that was added meanwhile
+                if isinstance(error, KeyServiceError):
+                    raise
+                raise self._key_error(_in_words(error), "see the log of the device or its library") from None
+            finally:
+                if not stays_open:
+                    _log_out()
 
-    def _only_key(self, session: Any, kind: Literal["SECRET_KEY", "PUBLIC_KEY", "PRIVATE_KEY"]) -> Any:
-        from pkcs11 import Attribute, KeyType, NoSuchKey, ObjectClass
-
-        key_type, name = (KeyType.AES, "AES") if kind == "SECRET_KEY" else (KeyType.EC_EDWARDS, "ed25519")
-        wanted: dict[Any, Any] = {Attribute.CLASS: ObjectClass[kind], Attribute.KEY_TYPE: key_type}
-        wanted |= {Attribute.LABEL: self.label, Attribute.ID: self.id}
-        found = [*session.get_objects({name: value for name, value in wanted.items() if value is not None})]
-        if len(found) != 1:
-            raise NoSuchKey(f"{len(found) or 'no'} {name} keys match the address")
-        return found[0]
-
-    def _token(self, library: Any) -> Any:
-        """Returns the one token that the address selects, if this process may log in to it."""
+    def _library(self, module: str) -> Any:
         import pkcs11
 
+        try:
+            return pkcs11.lib(module)
+        except (RuntimeError, OSError) as error:
+            message = f"the token {self._name} is not available, as its library does not start: {_in_words(error)}"
+            raise KeyServiceError(message, hint=_CHECK_LIBRARY) from None
+
+    def _token(self, library: Any) -> Any:
+        """Returns the one token that the address selects."""
         found = [
             token
             for token in library.get_tokens()
             if all(str(_SELECTORS[name](library, token)).strip() == value for name, value in self.selectors.items())
         ]
-        if len(found) != 1:
-            raise pkcs11.NoSuchToken(f"{len(found) or 'no'} tokens match the address")
-        failed = pkcs11.TokenFlag.USER_PIN_COUNT_LOW | pkcs11.TokenFlag.USER_PIN_FINAL_TRY
-        if unattended.is_set() and found[0].flags & failed:
+        if not found:
+            message = f"the token {self._name} is not available: no tokens match the address"
+            raise KeyServiceError(message, hint=_CHECK_LIBRARY)
+        if len(found) > 1:
+            hint = "select one with serial=NUMBER or slot-id=NUMBER"
+            raise KeyServiceError(f"the token {self._name}: {len(found)} tokens match the address", hint=hint)
+        return found[0]
+
+    def _open(self, token: Any, pin: str | None) -> Any:
+        """Opens a session, and logs in if the token needs that and this process may."""
+        import pkcs11
+        from pkcs11.attributes import AttributeMapper, handle_ulong
+
+        mapper = AttributeMapper()
+        mapper.register_handler(pkcs11.Attribute.KEY_TYPE, *handle_ulong)  # the default fails for a vendor's types
+        if not token.flags & pkcs11.TokenFlag.LOGIN_REQUIRED:  # an nShield refuses every login to such a token
+            return token.open(attribute_mapper=mapper)
+        if not pin:
+            raise KeyServiceError(f"there is no PIN for the token {self._name}", hint="set QUORUMKIT_PKCS11_PIN")
+        has_failed = token.flags & (pkcs11.TokenFlag.USER_PIN_COUNT_LOW | pkcs11.TokenFlag.USER_PIN_FINAL_TRY)
+        if has_failed and unattended.is_set():
             raise KeyServiceError(
                 f"the last login to the token {self._name} has failed, and further ones could lock it",
                 hint="log in once with the right PIN: with `quorumkit up` where the node runs, or the token's own tool",
             )
+        try:
+            return token.open(user_pin=pin, attribute_mapper=mapper)
+        except (pkcs11.PinIncorrect, pkcs11.PinLenRange, pkcs11.PinInvalid, pkcs11.ArgumentsBad):
+            # ArgumentsBad is a YubiHSM's answer to a PIN of the wrong length.
+            _WRONG_PINS.add((self._name, pin))
+            raise self._wrong_pin() from None
+
+    def _only_key(self, session: Any, kind: Literal["SECRET_KEY", "PUBLIC_KEY", "PRIVATE_KEY"]) -> Any:
+        from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass
+
+        is_aes = kind == "SECRET_KEY"
+        wanted: dict[Any, Any] = {
+            Attribute.CLASS: ObjectClass[kind],
+            Attribute.LABEL: self.label,
+            Attribute.ID: self.id,
+        }
+        wanted[Attribute.KEY_TYPE] = KeyType.AES if is_aes else None  # a YubiHSM finds no Edwards key by its type
+        found = [*session.get_objects({name: value for name, value in wanted.items() if value is not None})]
+        if not is_aes:
+            found = [key for key in found if key[Attribute.KEY_TYPE] in (KeyType.EC_EDWARDS, _LUNA_EDWARDS)]
+            if not found and {Mechanism.EDDSA, _LUNA_EDDSA}.isdisjoint(session.token.slot.get_mechanisms()):
+                raise self._lacks_eddsa()
+        if len(found) != 1:
+            raise self._key_error(f"{len(found) or 'no'} {'AES' if is_aes else 'ed25519'} keys match the address")
         return found[0]
+
+    def _key_error(self, reason: str, hint: str | None = None) -> KeyServiceError:
+        key = self.label or (self.id or b"").hex()
+        return KeyServiceError(f"the token {self._name}, key {key}: {reason}", hint=hint)
+
+    def _lacks_eddsa(self) -> KeyServiceError:
+        return KeyServiceError(
+            f"the token {self._name} does not sign with ed25519 (CKM_EDDSA)",
+            hint="some devices do so only outside FIPS mode. If the service has another way, use command:PROGRAM",
+        )
+
+    def _wrong_pin(self) -> WrongPinError:
+        place = self.options.get("pin-source", "").removeprefix("file:") or "QUORUMKIT_PKCS11_PIN"
+        hint = f"put the right PIN into {unquote(place)}, and take care, as a few wrong ones can lock the token"
+        kind = UnitPinError if is_started_by_systemd() else WrongPinError
+        return kind(f"the token {self._name} refuses the PIN", hint=hint)
+
+
+def _in_words(error: Exception) -> str:
+    """Returns an error of the library. Most have only a name, such as `DeviceRemoved`."""
+    words = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", type(error).__name__).lower()
+    return one_line(str(error)) or f'it reports "{words}"'
 
 
 def _log_out() -> None:
@@ -226,4 +329,4 @@ def _log_out() -> None:
 
     while _sessions:
         with contextlib.suppress(PKCS11Error):  # the token is gone
-            _sessions.popitem()[1].close()
+            _sessions.popitem()[1].session.close()

@@ -6,9 +6,11 @@ import base64
 import binascii
 import contextlib
 import json
+import math
 import re
+import time
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -30,16 +32,25 @@ _signing_tokens: dict[str, str] = {}
 """The token of the last login with a role, by key. A login for each vote would be slow."""
 _connections: dict[tuple[str | None, ...], HTTPConnection] = {}
 """The idle connection of the last signature, by key and authority. A handshake for each vote would be slow."""
+_ends: dict[str, float] = {}
+"""The time beyond which Vault renews a token no further, by token."""
+_FOR_EVER = 10 * 365 * 86400  # seconds
+_OLD_VERSION = re.compile(r"no such key version|less than the minimum encryption key version|\(too old\)")
+"""Vault's reasons for refusing a version of a key that is below one of the key's two minimums."""
 
 
 @dataclass(frozen=True)
 class Lease:
-    """The lifetime of a token of Vault, in seconds."""
+    """The lifetime of a token of Vault, in seconds. It is infinite if nothing limits it."""
 
-    left: int
-    whole: int
-    is_final: bool
-    """Whether no renewal extends it."""
+    left: float
+    """Until the token expires, unless it is renewed."""
+    whole: float
+    """What a renewal gives."""
+    at_most: float
+    """Until the token expires in spite of all renewals."""
+    has_parent: bool
+    """Whether it also ends with the token that has created it."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +63,8 @@ class Vault:
     mount: str
     key: str
     options: Mapping[str, str]
+    timeout: float = field(default=TIMEOUT, repr=False)
+    """Seconds for which a request waits."""
 
     @classmethod
     def at(cls, address: str) -> Vault:
@@ -76,7 +89,10 @@ class Vault:
             version = found["latest_version"]
             return base64.b64decode(found["keys"][str(version)]["public_key"]), version
 
-    def sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
+    def sign(self, message: bytes, version: int | None, credentials: Credentials, timeout: float = TIMEOUT) -> bytes:
+        return replace(self, timeout=timeout)._sign(message, version, credentials)
+
+    def _sign(self, message: bytes, version: int | None, credentials: Credentials) -> bytes:
         def signed_with(token: str) -> bytes:
             body = {"input": encoded(message), "key_version": version}
             found = self._request(f"{self.mount}/sign/{self.key}", body, credentials, token, stays_open=True)
@@ -97,23 +113,44 @@ class Vault:
             return signature
 
     def renew(self, credentials: Credentials) -> Lease | None:
-        """Renews the token if that is due, and returns its lifetime. Returns None for a token that never expires, and
-        with a role, for which each request logs in anew."""
+        """Renews the token if that is due, and returns its lifetime. Returns None with a role, for which each request
+        logs in anew."""
         if self.options.get("role"):
             return None
         token = self._given_token(credentials)
         with self._expecting_fields():
             found = self._request("auth/token/lookup-self", None, credentials, token)["data"]
+            has_parent = not found["orphan"]
             if not found["expire_time"]:
-                return None
-            left, whole, renewable = int(found["ttl"]), int(found["creation_ttl"]), found["renewable"]
-            if renewable and left < whole * _RENEW_BELOW:
-                left = int(self._request("auth/token/renew-self", {}, credentials, token)["auth"]["lease_duration"])
-        return Lease(left, whole, is_final=not renewable or left < whole * _RENEW_BELOW)
+                return Lease(math.inf, math.inf, math.inf, has_parent)
+            left, whole = int(found["ttl"]), int(found["creation_ttl"])
+            if not found["renewable"]:
+                return Lease(left, whole, left, has_parent)
+            if token not in _ends:
+                _ends[token] = self._end_of(found, credentials, token)
+            if left < whole * _RENEW_BELOW:
+                left = int(self._renewal(whole, credentials, token)["auth"]["lease_duration"])
+        at_most = left if left < whole * _RENEW_BELOW else max(left, _ends[token] - time.time())
+        return Lease(left, whole, at_most, has_parent)
 
-    def _transit(self, action: str, body: dict[str, str], field: str, credentials: Credentials) -> str:
+    def _end_of(self, found: Mapping[str, Any], credentials: Credentials, token: str) -> float:
+        """Returns the time at which a token reaches its maximum lifetime. `found` is Vault's description of it."""
+        if found["explicit_max_ttl"] and found.get("period"):
+            return float(found["creation_time"] + found["explicit_max_ttl"])
+        if found.get("period"):
+            return math.inf
+        # The description lacks the limits of the server, the mount and the role, and a role's period. But Vault cuts a
+        # long renewal down to the lowest limit, with a warning. A periodic token gets its period without one.
+        longest = self._renewal(_FOR_EVER, credentials, token)
+        self._renewal(found["creation_ttl"], credentials, token)  # so that it still expires soon after its node
+        return time.time() + int(longest["auth"]["lease_duration"]) if longest.get("warnings") else math.inf
+
+    def _renewal(self, seconds: int, credentials: Credentials, token: str) -> Any:
+        return self._request("auth/token/renew-self", {"increment": seconds}, credentials, token)
+
+    def _transit(self, action: str, body: dict[str, str], result: str, credentials: Credentials) -> str:
         with self._expecting_fields(), self._token(credentials) as token:
-            return str(self._request(f"{self.mount}/{action}/{self.key}", body, credentials, token)["data"][field])
+            return str(self._request(f"{self.mount}/{action}/{self.key}", body, credentials, token)["data"][result])
 
     @contextlib.contextmanager
     def _expecting_fields(self) -> Iterator[None]:
@@ -164,15 +201,18 @@ class Vault:
         if namespace := credentials.get("VAULT_NAMESPACE"):
             headers["X-Vault-Namespace"] = namespace
         way = (repr(self), authority, authority_text)
+        # A firewall may have dropped a kept connection without a word, so half of the time is left for a new one.
+        patience = self.timeout / 2
 
         def ask(connection: http.client.HTTPConnection) -> tuple[int, bytes]:
-            is_kept = False
+            is_kept, began = False, time.monotonic()
             try:
                 method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
                 connection.request(method, f"/v1/{path}", content, headers)
                 response = connection.getresponse()
                 text = response.read(_MAX_RESPONSE)
-                if stays_open and response.status == http.client.OK and response.isclosed():
+                is_prompt = time.monotonic() - began < patience
+                if stays_open and is_prompt and response.status == http.client.OK and response.isclosed():
                     is_kept = _connections.setdefault(way, connection) is connection
                 return response.status, text
             finally:
@@ -181,8 +221,9 @@ class Vault:
 
         try:
             answered = None
-            if stays_open and (earlier := _connections.pop(way, None)):
+            if stays_open and (earlier := _connections.pop(way, None)) and earlier.sock:
                 with contextlib.suppress(OSError, http.client.HTTPException):  # Vault may have closed it
+                    earlier.sock.settimeout(patience)
                     answered = ask(earlier)
             status, text = answered or ask(self._connection(authority, authority_text))
         except (OSError, TypeError, http.client.HTTPException) as error:  # TypeError: `cadata` is not ASCII
@@ -197,8 +238,14 @@ class Vault:
             reason = one_line(" ".join(" ".join(answer["errors"]).split()))
         except (ValueError, LookupError, TypeError):
             reason = f"status {status}"
-        right = "read" if body is None else "update"
-        hint = f"the token must be valid, and may need `{right}` on {path}" if status == http.client.FORBIDDEN else None
+        hint = None
+        if status == http.client.FORBIDDEN:
+            hint = f"the token must be valid, and may need `{'read' if body is None else 'update'}` on {path}"
+        elif _OLD_VERSION.search(reason):
+            hint = (
+                "the node uses an earlier version of the key, so lower min_decryption_version and "
+                f"min_encryption_version in {self.mount}/keys/{self.key}/config again"
+            )
         raise KeyServiceError(f"{where} refuses {path}: {reason}", hint=hint)
 
     def _connection(self, authority: str | None, authority_text: str | None) -> HTTPConnection:
@@ -206,9 +253,9 @@ class Vault:
         import ssl
 
         if _LOOPBACK.fullmatch(self.host) and not (authority or authority_text):
-            return http.client.HTTPConnection(self.host, self.port, timeout=TIMEOUT)
+            return http.client.HTTPConnection(self.host, self.port, timeout=self.timeout)
         context = ssl.create_default_context(cafile=authority or None, cadata=authority_text or None)
         # Accept the same authorities as Vault's own client. Python's defaults differ between versions.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        return http.client.HTTPSConnection(self.host, self.port, timeout=TIMEOUT, context=context)
+        return http.client.HTTPSConnection(self.host, self.port, timeout=self.timeout, context=context)

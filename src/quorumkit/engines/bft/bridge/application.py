@@ -79,6 +79,7 @@ APP_VERSION: Final = 1
 _KEPT_WHEN_PRUNED = 10_000
 """Number of geth's blocks that CometBFT keeps: 60 to 100 MB, enough for a node that is offline for hours."""
 
+_MAX_SIGNING_LEAD = 0.75  # fraction of a period
 _PENDING_POLL = 0.05  # seconds between checks for transactions, at a height that waits for them
 _FILTER_BY_ADDRESS = "/p2p/filter/addr/"
 _FILTER_BY_ID = "/p2p/filter/id/"
@@ -150,6 +151,7 @@ class Application:
         accept_entry: Callable[[bytes], bool] = lambda data: False,
         request_transactions: Callable[[], Awaitable[None]] | None = None,
         has_signed: Callable[[bytes], bool] = lambda block: False,
+        signature_seconds: Callable[[], float] = lambda: 0.0,
         idling: Idling | None = None,
         now: Callable[[], Instant] = instant,
     ) -> None:
@@ -157,8 +159,9 @@ class Application:
         may connect. `on_metrics` receives the metrics after each height and proposal, and `on_commit` the block of
         each height, or None. `accept_entry` receives mempool entries that are no wake-ups, and returns whether to
         forward them to other nodes (see `mempool.py`). `request_transactions` asks the other nodes for their
-        transactions. `has_signed` returns whether this validator's last vote was for the block with that hash. Without
-        `idling`, there is no period for empty blocks."""
+        transactions. `has_signed` returns whether this validator's last vote was for the block with that hash.
+        `signature_seconds` returns the time that its device needs for a signature. Without `idling`, there is no period
+        for empty blocks."""
         self._execution = execution
         self._settings = settings
         self._fee_recipient = fee_recipient
@@ -173,6 +176,7 @@ class Application:
         self._request_transactions = request_transactions
         self._last_block_was_busy = False
         self._has_signed = has_signed
+        self._signature_seconds = signature_seconds
         self._idling = idling
         self._now = now
         self.metrics = BridgeMetrics()
@@ -291,7 +295,9 @@ class Application:
         may_lack_transactions = self._last_block_was_busy and not self._lag.catches_up
         if may_lack_transactions and self._request_transactions and not await self._execution.pending():
             await self._request_transactions()
+        signing = self._signing_lead()
         due = release_time(self._last, parent=head.timestamp, period=period, clock=self._clock, now=self._now())
+        due -= signing
         if self._lag.catches_up:  # CometBFT takes no blocks from its peers while it waits for a proposal
             due = self._now().steady
         longest = build_lead(1 << 30, period)
@@ -309,7 +315,7 @@ class Application:
         await self._until(due - lead)
         before = self._now()
         due = max(due, before.steady)
-        release = Instant(before.wall + due - before.steady, due)
+        release = Instant(before.wall + due + signing - before.steady, due + signing)
         timestamp = chosen_timestamp(head.timestamp, block_time, self._clock, release, seen=self._proposals)
         payload = await self._execution.build(
             timestamp=timestamp, height=height, fee_recipient=self._fee_recipient, wait=lead, withdrawals=withdrawals
@@ -321,7 +327,12 @@ class Application:
             await self._until(self._end_without_block(due))
             return None
         await self._until(due)
-        return replace(payload, mark=release_mark(due, self._now(), period))
+        return replace(payload, mark=release_mark(due, self._now(), period) + signing)
+
+    def _signing_lead(self) -> float:
+        """Returns the seconds by which a proposal must be early. CometBFT has it signed, and sends it to the others
+        only after this node's vote for it is signed too. They do not wait that long for a slow device."""
+        return min(2 * self._signature_seconds(), _MAX_SIGNING_LEAD * self._settings.period)
 
     def _may_have_no_block(self, height: int) -> bool:
         if not self._settings.empty_blocks:
@@ -334,7 +345,7 @@ class Application:
         possible, with wake-ups (`mempool.py`)."""
         if self._settings.empty_blocks:
             return due
-        return self._decided_at.steady + self._settings.period if self._decided_at else -math.inf
+        return self._decided_at.steady + self._settings.period - self._signing_lead() if self._decided_at else -math.inf
 
     async def _wait_for_transactions(self, due: float) -> int:
         """Returns the number of pending transactions, at a height that needs no block. Waits for one until the height

@@ -38,11 +38,12 @@ from quorumkit.engines.bft.bridge.watchdog import watch_steps
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.committed import COMMITTED_FILE, read_committed
 from quorumkit.engines.bft.fork_time import has_amsterdam
-from quorumkit.engines.bft.keys import has_signed
+from quorumkit.engines.bft.keys import VALIDATOR_KEY, has_signed
 from quorumkit.engines.bft.paths import ABCI_SOCKET, GETH_IPC, RPC_SOCKET
 from quorumkit.engines.bft.recovered_chain import pending_recovery, recovery_to_fetch, start_height
 from quorumkit.engines.geth_common.engine import GethEngine
 from quorumkit.errors import QuorumkitError
+from quorumkit.model.device_key import device_key
 from quorumkit.model.recovery import Recovery
 from quorumkit.util.reporting import LogFunction
 from quorumkit.util.tasks import background_tasks, run_until_first_exit, until
@@ -197,6 +198,7 @@ async def run_bridge(
                 accept_entry=relay.accept,
                 request_transactions=relay.request,
                 has_signed=partial(has_signed, directory),
+                signature_seconds=key.usual_seconds if (key := device_key(directory / VALIDATOR_KEY)) else lambda: 0.0,
                 idling=idling,
             )
             if (block := await execution.provable()) is not None:

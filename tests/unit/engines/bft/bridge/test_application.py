@@ -115,6 +115,7 @@ class Node:
         period: float = 1,
         idling: Idling | None = None,
         propose_timeout: float | None = None,
+        signature: float = 0.0,
     ) -> None:
         self.geth, self.clock, self.messages = geth or Geth(), Clock(), list[str]()
         self.app = Application(
@@ -126,6 +127,7 @@ class Node:
             log=lambda level, text: self.messages.append(f"{level} {text}"),
             request_transactions=self._request_transactions,
             has_signed=lambda block: block == b"signed",
+            signature_seconds=lambda: signature,
             idling=idling,
             now=self.clock,
         )
@@ -332,6 +334,23 @@ async def test_on_demand_a_height_without_transactions_has_no_block() -> None:
     (data,) = await node.prepared(2)
     assert await node.accepts(2, data)
     assert (await node.decided(2, data)).app_hash.hex() == block_hash(1)[2:]
+
+
+@pytest.mark.parametrize("signature", [0.0, 0.25])
+@pytest.mark.parametrize("has_block", [True, False])
+async def test_proposal_reaches_the_others_on_time_despite_a_slow_device(signature, has_block, monkeypatch):
+    node = Node(signature=signature, empty_blocks=has_block)
+    monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
+    node.geth.pool = 1
+    first = await node.prepared(1)
+    node.clock.time += 2 * signature
+    assert await node.accepts(1, *first)
+    await node.decided(1, *first)
+    before, node.geth.pool = node.clock.time, int(has_block)
+    second = await node.prepared(2)
+    sent = node.clock.time + 2 * signature  # after the signatures of the proposal and of the proposer's vote
+    assert sent - before == pytest.approx(1, abs=0.02)
+    assert [decode_proposal(each).mark for each in second] == [pytest.approx(sent, abs=0.02)] * has_block
 
 
 async def test_zero_period_makes_blocks_without_delay() -> None:
