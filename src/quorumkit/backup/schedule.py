@@ -102,7 +102,10 @@ class Notes:
         last = "there is none yet" if self.made is None else f"the last one is {duration_words(now - self.made)} old"
         found = []
         if self.failure:
-            remedy = "the node tries again by itself; check `backup.to`, and the credentials if it is a bucket"
+            remedy = (
+                "the node tries again by itself; check `backup.to`, and a bucket's credentials, which the node program "
+                "reads only when it starts"
+            )
             if self.is_damaged:
                 remedy = "repair the node, or restore its last backup; no backup is deleted meanwhile"
             found.append(Problem("backup_failed", f"its backup failed ({self.failure})", remedy))

@@ -8,7 +8,7 @@ import sys
 import click
 
 from quorumkit.cli.options import directory_argument, json_option
-from quorumkit.cli.output import print_json
+from quorumkit.cli.output import print_json, warn
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import SPEC_NAME
@@ -35,21 +35,36 @@ def chart(as_json: bool) -> None:
 
 @click.command()
 @directory_argument
+@click.option(
+    "--credentials", is_flag=True, help="Print the unit's environment file instead, with the secrets of this shell."
+)
 @json_option
-def systemd(directory: NetworkDirectory, as_json: bool) -> None:
+def systemd(directory: NetworkDirectory, credentials: bool, as_json: bool) -> None:
     """Print a systemd unit that starts a network of processes at boot.
 
     The unit runs `quorumkit up` and `quorumkit down` as the owner of the network directory, with the present PATH and
-    cache. Run this command as that user.
+    cache. Run this command as that user, in the shell in which `up` works.
+
+    The unit has no secrets. It reads the variables for key services and backups from /etc/quorumkit/NETWORK.env.
 
     \b
     quorumkit systemd mynet | sudo tee /etc/systemd/system/quorumkit-mynet.service
+    quorumkit systemd mynet --credentials | sudo install -D -m 600 /dev/stdin /etc/quorumkit/mynet.env
     """
     from quorumkit.model.directory_owner import user_name
+    from quorumkit.model.network import node_names
+    from quorumkit.model.node_record import read_record
     from quorumkit.platforms.base import open_platform
+    from quorumkit.platforms.credentials import key_services_of, shell_credentials
     from quorumkit.platforms.launch import LAUNCH_NAME
     from quorumkit.platforms.single_node import SingleNodePlatform
-    from quorumkit.platforms.systemd import render_unit, unit_name
+    from quorumkit.platforms.systemd import (
+        credentials_path,
+        needed_variables,
+        render_credentials,
+        render_unit,
+        unit_name,
+    )
 
     spec = directory.read_spec()
     if spec.runtime in _RESTARTED_BY:
@@ -59,6 +74,20 @@ def systemd(directory: NetworkDirectory, as_json: bool) -> None:
         )
     platform = open_platform(directory, spec)
     is_single = isinstance(platform, SingleNodePlatform) and platform.launch()
+    nodes = [directory.node(name) for name in node_names(spec)]
+    if is_single:  # it has no spec of its own
+        spec = spec.model_copy(update={"backup": read_record(directory.path).backup})
+    services, file = key_services_of(spec, nodes), credentials_path(spec.name)
+    variables = needed_variables(spec, services, shell_credentials())
+    if not variables and (services or (spec.backup and "://" in spec.backup.to)):
+        warn(f"this shell has no variables for the network's key services or backups; if they need any, so does {file}")
+    if credentials:
+        text = render_credentials(variables)
+        if as_json:
+            print_json({"path": file, "content": text})
+        else:
+            click.echo(text, nl=False)
+        return
     owner = directory.path.stat().st_uid
     user = user_name(owner)
     environment = {"PATH": os.environ.get("PATH", os.defpath)}
@@ -67,8 +96,19 @@ def systemd(directory: NetworkDirectory, as_json: bool) -> None:
     program = [sys.executable, "-P", "-m", "quorumkit"]
     starts_from = LAUNCH_NAME if is_single else SPEC_NAME
     path = directory.path.resolve()
-    unit = render_unit(spec.name, path, user=user, program=program, environment=environment, spec=starts_from)
+    unit = render_unit(
+        spec.name,
+        path,
+        user=user,
+        program=program,
+        environment=environment,
+        spec=starts_from,
+        needs_credentials=bool(variables),
+    )
+    if variables:
+        warn(f"the unit needs {', '.join(variables)} in {file}, which `quorumkit systemd --credentials` prints")
     if as_json:
-        print_json({"name": unit_name(spec.name), "unit": unit})
+        more = {"credentials": {"path": file, "variables": [*variables]}} if variables else {}
+        print_json({"name": unit_name(spec.name), "unit": unit} | more)
     else:
         click.echo(unit, nl=False)

@@ -41,7 +41,7 @@ from quorumkit.cli.options import (
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
 from quorumkit.cli.reader import work_in
 from quorumkit.cli.votes import waiting_decisions, watch_with_decisions
-from quorumkit.errors import UsageError
+from quorumkit.errors import KeyServiceError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.spec_edits import with_last_runtime
@@ -53,7 +53,9 @@ if TYPE_CHECKING:
     from quorumkit.model.spec import NetworkSpec
     from quorumkit.operations.governance.voting import Decision
     from quorumkit.operations.lifecycle.restart import NeededRestart
+    from quorumkit.operations.lifecycle.up import StartResult
     from quorumkit.operations.lifecycle.upgrade import UpgradeResult
+    from quorumkit.platforms.nodes import OpenNetwork
 
 
 def _without_v(_context: click.Context, _option: click.Parameter, version: str | None) -> str | None:
@@ -278,7 +280,8 @@ def down(directory: NetworkDirectory, as_json: bool) -> None:
 def init(directory: NetworkDirectory, as_json: bool, **options: Any) -> None:
     """Create a network directory: spec, keys, genesis and every node's files. Starts nothing.
 
-    In the directory of an existing network, adds missing files and leaves the rest unchanged.
+    In the directory of an existing network, adds missing files and leaves the rest unchanged. If the directory has
+    only a part of a quorumkit.yaml, such as its section keys, the options are added to it.
 
     \b
     quorumkit init -n 5 mynet
@@ -362,7 +365,8 @@ def up(
 ) -> None:
     """Start a network, and create it first if it does not exist.
 
-    Returns when every node is connected to all its peers and blocks advance. Safe to repeat on a running network.
+    Returns when every node is connected to all its peers and blocks advance. Fails if a validator cannot sign.
+    Safe to repeat on a running network.
 
     \b
     quorumkit up -n 5 --verify
@@ -400,6 +404,7 @@ def up(
                 warn("blocks paused during the restart, as the other validators are too few")
             started = start_network(network, progress, verify=verify, timeout=timeout)
     verification = started.verification
+    _check_signing(network, started)
     if as_json:
         more: dict[str, Any] = {"moved": [move.to_json() for move in started.moved]} if started.moved else {}
         more |= {"changed": started.changed} if started.changed else {}
@@ -421,6 +426,19 @@ def up(
             show_verification(verification)
     if verification and not verification.ok:
         raise click.exceptions.Exit(1)
+
+
+def _check_signing(network: OpenNetwork, started: StartResult) -> None:
+    """Raises the errors of `check_signing`, after the notes that no later run would repeat."""
+    from quorumkit.operations.lifecycle.signing import check_signing
+    from quorumkit.operations.lifecycle.url_changes import describe_moves
+
+    try:
+        asyncio.run(check_signing(network))
+    except KeyServiceError:
+        for line in [*started.changed, *describe_moves(started.moved)]:
+            warn(line)
+        raise
 
 
 def _confirm_restart(needed: NeededRestart, *, as_json: bool) -> bool:
