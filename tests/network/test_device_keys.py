@@ -28,6 +28,7 @@ from support.members import own_status, running_members
 from support.migration import send
 from support.networks import RunningNetwork, brought_up, destroy, eventually, kill_all, quorumkit
 from support.paths import ROOT
+from support.required import require
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
@@ -111,6 +112,26 @@ def test_only_validator_continues_by_itself_when_its_device_is_back(tmp_path):
         network.on_node("rules set", "--cometbft", "0.40.1", "--yes")
         eventually(lambda: "CometBFT 0.40.1" in network.run("status").out and network.complete(), "the switch", pause=1)
         make_block(network, 1)
+
+
+@needs_softhsm
+@needs_vault
+def test_guide_works_as_it_is_printed(tmp_path, monkeypatch, vault):
+    """The reader is Vault's administrator, and has four validators and an empty token. The image has its own tests."""
+    require("pkcs11-tool")
+    monkeypatch.delenv("QUORUMKIT_PKCS11_MODULE")
+    (tmp_path / "pin").write_text(os.environ["QUORUMKIT_PKCS11_PIN"])
+    monkeypatch.delenv("QUORUMKIT_PKCS11_PIN")
+    here = {"vault.example": f"127.0.0.1:{vault.port}", "bank.example": f"{tutorial.SUBNET}.53"}
+    with brought_up(tmp_path / "mynet", "-n", "4") as network, contextlib.ExitStack() as stack:
+        stack.callback(destroy, tmp_path / "ledger")
+        for name, value in vault.shell.items():
+            monkeypatch.setenv(name, value)
+        tutorial.follow("Create the key", "In containers and pods", tmp_path, here, PAGE)
+        make_block(RunningNetwork(tmp_path / "ledger"), 1)
+        network.up()  # with the administrator's token, which the node does not take
+        assert "key_token_expires" not in problems(network.reported()["node2"])
+        tutorial.follow("Go back", "Back up and restore", tmp_path, here, PAGE)
 
 
 @pytest.mark.slow
