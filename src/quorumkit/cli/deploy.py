@@ -75,11 +75,10 @@ def systemd(directory: NetworkDirectory, credentials: bool, as_json: bool) -> No
     platform = open_platform(directory, spec)
     is_single = isinstance(platform, SingleNodePlatform) and platform.launch()
     nodes = [directory.node(name) for name in node_names(spec)]
-    if is_single:  # it has no spec of its own
-        spec = spec.model_copy(update={"backup": read_record(directory.path).backup})
+    backup = read_record(directory.path).backup if is_single else spec.backup  # a single node has no spec file
     services, file = key_services_of(spec, nodes), credentials_path(spec.name)
-    variables = needed_variables(spec, services, shell_credentials())
-    if not variables and (services or (spec.backup and "://" in spec.backup.to)):
+    variables = needed_variables(spec, [*services, *([backup.to] if backup else [])], shell_credentials())
+    if not variables and (services or (backup and "://" in backup.to)):
         warn(f"this shell has no variables for the network's key services or backups; if they need any, so does {file}")
     if credentials:
         text = render_credentials(variables)

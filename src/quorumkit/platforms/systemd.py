@@ -49,23 +49,23 @@ _UNSUPPORTED = re.compile(r"""[\x00-\x1f\x7f"'\\$\ud800-\udfff]""")
 """Characters that systemd reads differently from one setting to the next, or not at all."""
 
 _OF_CONNECTIONS = "(?i:(HTTPS?|ALL|NO)_PROXY)|SSL_CERT_(FILE|DIR)"
-_OF_STORES = {"s3": "AWS_.+", "gs": "GOOGLE_.+", "az": "AZURE_.+"}
 _OF_SERVICES = {
     "vault": "VAULT_(TOKEN|TOKEN_FILE|NAMESPACE|CACERT|CACERT_BYTES)|SSL_CERT_(FILE|DIR)",
     # After our own come those of SoftHSM, YubiHSM, nShield, Luna and Google's library.
     "pkcs11": "(QUORUMKIT_PKCS11|SOFTHSM2|YUBIHSM|CKNFAST|NFAST|KMS_PKCS11)_.+|ChrystokiConfigurationPath"
     "|LD_LIBRARY_PATH",
     "command": f"(QUORUMKIT_SEAL|VAULT|BAO|AWS|AZURE|GOOGLE|CLOUDSDK)_.+|(REQUESTS|CURL)_CA_BUNDLE|{_OF_CONNECTIONS}",
+    "s3": f"AWS_.+|{_OF_CONNECTIONS}",
+    "gs": f"GOOGLE_.+|{_OF_CONNECTIONS}",
+    "az": f"AZURE_.+|{_OF_CONNECTIONS}",
 }
-"""Patterns for the names of the variables that each kind of key service reads."""
+"""Patterns for the names of the variables that each kind of key service or object store reads."""
 
 
 def needed_variables(spec: NetworkSpec, services: Collection[str], environment: Mapping[str, str]) -> dict[str, str]:
     """Returns the part of a shell's environment that a network's nodes read. `services` are the addresses of its key
-    services. Other secrets of the shell must not get onto the disk."""
+    services and its backups. Other secrets of the shell must not get onto the disk."""
     patterns = [_OF_SERVICES[kind] for address in services if (kind := address.partition(":")[0]) in _OF_SERVICES]
-    if spec.backup and (store := _OF_STORES.get(spec.backup.to.partition(":")[0])):
-        patterns += [store, _OF_CONNECTIONS]
     if spec.rpc.jwt:  # the nodes fetch the identity provider's keys
         patterns.append(_OF_CONNECTIONS)
     if spec.transaction_manager and spec.transaction_manager.kind != "builtin":
