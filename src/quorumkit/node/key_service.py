@@ -133,7 +133,8 @@ class KeyServiceWatch:
     def _report(self, node: Node) -> None:
         problem, refused = self._outlooks[node].problem, self._refused.get(node)
         if problem and refused and refused.text != problem.text:
-            text = f"{problem.text}. With the credentials of the last command, {refused.text}"
+            reason = refused.text.removeprefix(problem.text.partition(": ")[0] + ": ")  # the same words come first
+            text = f"{problem.text}. With the credentials of the last command: {reason}"
             problem = replace(problem, text=text, remedy=refused.remedy)
         node.problems.set("key service", [each for each in (problem, _key_outside_device(node)) if each])
 
