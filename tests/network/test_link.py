@@ -14,6 +14,7 @@ from quorumkit.errors import RpcError
 from support import cells
 from support.certificates import authority, certify
 from support.company_networks import PASSWORD, tinyproxy
+from support.key_services import needs_softhsm, softhsm_token, softhsm_validator_key
 from support.members import edit_spec, link_of, own_status, running_members, send
 from support.networks import RunningNetwork, destroy, eventually, quorumkit
 
@@ -148,3 +149,13 @@ def test_certificates_and_proxy_password_change_without_a_restart(tmp_path, requ
         until_problem(insurer, "link_down", "requires another user or password")
         password.write_text(PASSWORD)
         check_all_work([bank, insurer])
+
+
+@needs_softhsm
+def test_newcomer_with_a_token_joins_through_a_link_at_its_first_try(tmp_path, monkeypatch):
+    """SoftHSM leaves an error in OpenSSL when a process loads it, which `join` does between its two requests."""
+    for name, value in softhsm_token(tmp_path).items():
+        monkeypatch.setenv(name, value)
+    keys = {"validator": softhsm_validator_key()}
+    with running_members(tmp_path, 2, keys=keys, before_last=lambda others: switch(others[0], port=PORT)) as members:
+        assert [own_status(member)["peers"] for member in members] == [1, 1]

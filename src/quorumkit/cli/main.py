@@ -308,8 +308,11 @@ def _is_in_cache(name: object) -> bool:
 
 def _explain(error: OSError) -> QuorumkitError:
     """Explains errors of the operating system, such as a full disk or missing permissions."""
+    from quorumkit.util.tls_errors import tls_failure
     from quorumkit.util.unix_sockets import NoSocketsError
 
+    if reason := tls_failure(error):
+        return QuorumkitError(f"TLS fails: {reason}")
     where = f"{error.filename}: " if error.filename else ""
     if isinstance(error, NoSocketsError):
         return QuorumkitError(f"{where}{error.strerror}", hint=error.hint)

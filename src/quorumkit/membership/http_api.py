@@ -56,6 +56,7 @@ from quorumkit.util.sealed_http import (
     seal_answer,
     seal_request,
 )
+from quorumkit.util.tls_errors import tls_failure
 
 MAX_RESPONSE_SIZE = 8 * 2**20
 """In bytes. The largest valid response, for 2000 nodes, has about 3 MB."""
@@ -315,12 +316,13 @@ def _reason(error: Any) -> str:
         return "no answer in time"
     if isinstance(error, aiohttp.ClientConnectorDNSError):
         return "name not found"
-    if isinstance(cause := getattr(error, "os_error", None), ssl.SSLError):  # its number is not the system's
-        return f"the handshake of TLS 1.3 fails ({str(cause.reason).replace('_', ' ').lower()})"
+    cause = getattr(error, "os_error", None)  # only an error of connecting has one
+    if reason := tls_failure(error):
+        return f"the handshake of TLS 1.3 fails ({reason})" if cause else f"TLS fails after the handshake ({reason})"
     if isinstance(cause, ConnectionResetError):
         return "the handshake of TLS 1.3 fails (connection closed)"
     number = None if isinstance(error, aiohttp.ClientResponseError) else getattr(error, "errno", None)
-    inner = getattr(getattr(error, "os_error", None), "errno", None) or number
+    inner = getattr(cause, "errno", None) or number
     return one_line(os.strerror(inner) if inner else str(error) or type(error).__name__, max_length=120).lower()
 
 

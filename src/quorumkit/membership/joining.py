@@ -18,7 +18,7 @@ from quorumkit.membership.invitations import PREFIX, Invitation, parse_invitatio
 from quorumkit.membership.link_access import read_access
 from quorumkit.membership.local_node import own_identity, signed_document
 from quorumkit.membership.membership import Membership
-from quorumkit.membership.messages import LATEST_REVISION, JoinRequest
+from quorumkit.membership.messages import LATEST_REVISION, JoinRequest, VerifiedDocument
 from quorumkit.membership.names import Resolver
 from quorumkit.membership.options import settings_of, tls_of
 from quorumkit.membership.settings import ExchangeSettings, TlsFiles
@@ -129,19 +129,14 @@ def read_invitation(path: Path) -> Invitation:
 async def _attempt(
     client: ExchangeClient, invitation: Invitation, directory: Path, settings_for: Callable[[Joined], ExchangeSettings]
 ) -> Joined:
-    key = load_identity(directory).enode_key if (directory / NODEKEY).exists() else None
+    # Work with keys runs in another thread. A token's library, such as SoftHSM, can leave an error in OpenSSL's queue
+    # of the calling thread, and that thread's next read from an open TLS connection then fails with it.
+    key = (await asyncio.to_thread(load_identity, directory)).enode_key if (directory / NODEKEY).exists() else None
     offer = await ask(client, invitation, JoinRequest(enode_key=key))
     joined = Joined(offer.name, offer.ordinal, offer.spec, offer.replaces, bool(invitation.link))
     settings = settings_for(joined)
     spec = settings.spec
-    seal_node(directory, spec.keys)
-    identity = own_identity(
-        private_directory(directory),
-        locked=False,
-        transaction_manager=spec.transaction_manager is not None,
-        further=spec.further_keys_of(node_name(settings.ordinal)),
-    )
-    own = signed_document(settings, directory, identity, revision=int(time.time() * 1000))
+    own = await asyncio.to_thread(_own_document, settings, directory)
     details = await ask(client, invitation, JoinRequest(document=own.signed))
     source = str(invitation.endpoint)
     try:
@@ -159,3 +154,16 @@ async def _attempt(
     store.write_lock(membership.lock)
     store.write_joined(joined, base64.b64decode(details.secret or ""))  # last, as it marks the work as done
     return joined
+
+
+def _own_document(settings: ExchangeSettings, directory: Path) -> VerifiedDocument:
+    """Creates the keys that the node lacks, and signs its document."""
+    spec = settings.spec
+    seal_node(directory, spec.keys)
+    identity = own_identity(
+        private_directory(directory),
+        locked=False,
+        transaction_manager=spec.transaction_manager is not None,
+        further=spec.further_keys_of(node_name(settings.ordinal)),
+    )
+    return signed_document(settings, directory, identity, revision=int(time.time() * 1000))

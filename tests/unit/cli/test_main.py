@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import json
 import re
+import ssl
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -443,6 +444,15 @@ def test_unwritable_cache_names_the_variable_to_set(place: str, cache: Path) -> 
     assert message.hint and "QUORUMKIT_CACHE" in message.hint
     other = _explain(PermissionError(errno.EACCES, "Permission denied", str(cache.parent / "mynet")))
     assert other.hint and "QUORUMKIT_CACHE" not in other.hint
+
+
+def test_error_of_tls_is_not_taken_for_a_missing_permission() -> None:
+    from quorumkit.cli.main import _explain
+
+    copied = OSError(errno.EPERM, "[SSL] bad record")  # as aiohttp raises it
+    copied.__cause__ = ssl.SSLError(ssl.SSL_ERROR_SSL, "[SSL] bad record")
+    for error in (copied, copied.__cause__):
+        assert (_explain(error).message, _explain(error).hint) == ("TLS fails: [SSL] bad record", None)
 
 
 def test_command_list_matches_each_commands_help() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
 from pathlib import Path
 
@@ -171,6 +172,21 @@ async def test_port_that_closes_the_connection_fails_the_handshake_and_join_name
             await ask(client, invitation, JoinRequest())
     await client.close()
     assert "member.link.proxy" in failed.value.hint
+
+
+def test_failure_of_tls_after_the_handshake_is_no_error_of_the_system(files):
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(files.certificate, files.key)
+    tls.set_alpn_protocols(["quorumkit-exchange/1"])
+
+    async def answer_with_a_damaged_record(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        os.write(writer.get_extra_info("socket").fileno(), b"\x17\x03\x03\x00\x20" + bytes(32))
+        await reader.read()
+        writer.close()
+
+    failure = failure_at(answer_with_a_damaged_record, tls=tls)
+    assert failure == "TLS fails after the handshake (decryption failed or bad record mac)"
 
 
 def test_inspecting_proxy_is_named_by_its_issuer(files):
