@@ -65,6 +65,9 @@ type Table struct {
 	// Watch is called before a read begins. If its result reports afterwards that the read is outdated, the read runs again from
 	// its start. It may be nil, and [Ask] leaves it out.
 	Watch func(context.Context) (isOutdated func() bool)
+	// Obstacle returns a word for the reason why a load balancer should avoid this node for the table's URL, or "" if there is none. It
+	// is nil if the URL has no such check.
+	Obstacle func(context.Context) string
 	// Past is nil unless the chain continues another one.
 	Past Past
 

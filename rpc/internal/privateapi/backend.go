@@ -76,6 +76,7 @@ type changer interface {
 	StageImport(parts []changes.ImportPart) error
 	StagedStorageRoot(contract common.Address) (common.Hash, error)
 	DiscardImport() error
+	CheckNoNotice(ctx context.Context, parties []string) error
 	AnswerNotice(ctx context.Context, proposal common.Address, accepts bool) (*common.Hash, error)
 	Void(ctx context.Context, id common.Hash, approves bool) (*common.Hash, error)
 	Acknowledge(ctx context.Context, id common.Hash) (bool, error)

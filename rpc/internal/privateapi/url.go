@@ -141,6 +141,9 @@ func (u *privateURL) table(root *methods.Table) *methods.Table {
 	}
 	u.registerView(table)
 	u.registerPool(table)
+	if u.listed == nil {
+		table.Obstacle = u.obstacle
+	}
 	for _, name := range []string{"eth_call", "eth_estimateGas", "eth_createAccessList", "debug_traceCall"} {
 		table.Add(name, methods.Method{Route: u.checkChainID})
 	}

@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -74,6 +75,25 @@ func (n *keyedNode) setKeys(t *testing.T, keys map[string]string) {
 }
 
 var readRequest = rpctest.Request(1, "eth_blockNumber", "[]")
+
+func TestCheckOfAPrivateURLNeedsOnlyTheRightPrivate(t *testing.T) {
+	n := newKeyedNode(t)
+	n.config.Table("/private/group/1").Obstacle = func(context.Context) string { return "paused" }
+	n.setKeys(t, map[string]string{"balancer": `"rights":["private"]`, "reader": `"rights":["read"]`})
+	url := rpctest.Serve(t, n.config).URL + "/private/group/1"
+	for key, status := range map[string]int{"balancer": 503, "reader": 403, "": 401} {
+		response, err := http.Get(url + "?ready&key=" + key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if response.Body.Close(); response.StatusCode != status {
+			t.Errorf("key %q: got %d, want %d", key, response.StatusCode, status)
+		}
+	}
+	if _, text := rpctest.Post(t, url+"?key=balancer", rpctest.Request(1, "eth_call", "[]")); !strings.Contains(text, "lacks the right") {
+		t.Error("the balancer's key can read:", text)
+	}
+}
 
 func TestWaysToSendKey(t *testing.T) {
 	url := rpctest.Serve(t, newKeyedNode(t).config).URL

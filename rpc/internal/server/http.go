@@ -17,6 +17,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
 )
 
 // timeoutMargin ends a request a moment early, as geth does, so that a client with the same timeout gets the response.
@@ -60,6 +61,10 @@ func (s *Server) serveJSONRPC(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
+	if r.Method == http.MethodGet && r.URL.Query().Has("ready") {
+		serveCheck(w, r, endpoint.table)
+		return
+	}
 	if status, message := s.validate(r); message != "" {
 		http.Error(w, message, status)
 		return
@@ -80,6 +85,18 @@ func (s *Server) serveJSONRPC(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(auth.NewContext(r.Context(), endpoint.key), s.config.Timeout-timeoutMargin)
 	defer cancel()
 	w.Write(endpoint.answer(ctx, reqs, isBatch))
+}
+
+// serveCheck tells a load balancer whether the node can serve a URL. The request has a query and no path of its own, because earlier
+// releases answer 200 to a GET without a query at any path below /private/.
+func serveCheck(w http.ResponseWriter, r *http.Request, table *methods.Table) {
+	if table.Obstacle == nil {
+		http.Error(w, "not found: only a group's URL, /private/group/CHAIN_ID, has this check", http.StatusNotFound)
+	} else if obstacle := table.Obstacle(r.Context()); obstacle != "" {
+		http.Error(w, obstacle, http.StatusServiceUnavailable)
+	} else {
+		fmt.Fprintln(w, "ready")
+	}
 }
 
 // validate returns the status and message with which a request is refused. The message is empty for a valid request.

@@ -74,6 +74,8 @@ def add(
         return
     shown = ", ".join(map(nodes.label, names))
     added = f"key {name} added to {shown}, with the rights {', '.join(parsed)}"
+    if parsed == ("private",):
+        added += ", which alone allows only a load balancer's check of a group"
     print_done(added if given else f"{added}; it is shown only now")
     if not given:
         click.echo(f"  key  {secret}\n  URL  {url}")

@@ -91,8 +91,8 @@ def parse_rights(text: str) -> tuple[str, ...]:
     given = set(text.lower().replace(",", " ").split())
     if unknown := sorted(given - set(RIGHTS)):
         raise UsageError(f"{unknown[0][:80]!r} is not a right", hint=f"the rights are {', '.join(RIGHTS)}")
-    if not given - {"private"}:
-        raise UsageError("these rights allow no request", hint="add read, for example: --rights read,private")
+    if not given:
+        raise UsageError("these rights allow no request", hint="name one, for example: --rights read")
     return tuple(right for right in RIGHTS if right in given)
 
 

@@ -33,6 +33,11 @@ def run_json(capsys, *arguments):
     return json.loads(capsys.readouterr().out)
 
 
+def test_key_with_only_the_right_private_says_what_it_is_for(network, capsys):
+    assert run(["api-key", "add", "balancer", "--node", "1", "--rights", "private"]) == 0
+    assert "allows only a load balancer's check of a group" in capsys.readouterr().out
+
+
 def test_node_stores_only_the_hash(network, capsys):
     added = run_json(capsys, "add", "App", "--node", "2", "--rights", "Private, READ", "--rate", "5")
     path = network / "nodes/node2/api-keys.json"
@@ -78,7 +83,7 @@ def test_removing_twice_does_no_harm(network, capsys):
         (["other"], "belongs to a node"),
         (["other", "--node", "9"], "no node"),
         (["other", "--node", "1", "--rights", "write"], "not a right"),
-        (["other", "--node", "1", "--rights", "private"], "allow no request"),
+        (["other", "--node", "1", "--rights", ","], "allow no request"),
         (["a b", "--node", "1"], "not a name"),
         (["qk_1234", "--node", "1"], "this is a key"),
     ],
