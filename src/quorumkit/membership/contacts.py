@@ -8,8 +8,9 @@ from pathlib import Path
 
 from quorumkit.membership.http_api import RefusedError
 from quorumkit.membership.messages import Document
-from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY, UNKNOWN_MEMBER
+from quorumkit.model.health import PORT_CLOSED, SECOND_COPY, UNKNOWN_MEMBER
 from quorumkit.model.network import node_name
+from quorumkit.model.node_status import KEYS_OUTDATED
 from quorumkit.model.problems import Problem
 from quorumkit.model.roster import WAY_BACK
 from quorumkit.model.unknown_members import forget_unknown_members, note_unknown_member
@@ -32,6 +33,9 @@ class Contacts:
     def __init__(self, roster: LiveRoster, label: Callable[[int], str], directory: Path) -> None:
         self._roster, self._label, self._directory = roster, label, directory
         self._refusing: dict[int, Problem] = {}
+        self._replaced: dict[int, Problem] = {}
+        """The members that call this node's keys replaced, each with the problem that follows if it is right."""
+        self._accepting: set[int] = set()
         self._closed: dict[int, Collection[int]] = {}
         self._remedies: dict[int, str] = {}
         self._outdated: set[int] = set()
@@ -41,7 +45,8 @@ class Contacts:
     def troubled(self) -> set[int]:
         """The members to ask again soon, to notice the end of a problem. One that is not connected may be back from an
         old backup, and learn the present addresses only in this way."""
-        return {*self._refusing, *self._closed, *self._outdated, *self._roster.unconnected}
+        doubted = self._accepting if self._replaced else ()  # they may have heard of new keys since
+        return {*self._refusing, *doubted, *self._closed, *self._outdated, *self._roster.unconnected}
 
     @property
     def closed_ports(self) -> set[int]:
@@ -50,25 +55,28 @@ class Contacts:
     def refused_by(self, ordinal: int, error: RefusedError) -> None:
         """Notes that a member has refused this node's request."""
         label = self._label(ordinal)
+        self._forget_answer(ordinal)
+        # The other node may be the one that is wrong, or may not have heard the news yet.
+        text = f"{label} refuses this node ({error.message})"
+        self._refusing[ordinal] = Problem("refused", text, error.hint or "", label)
         if error.code == "replaced" and error.authentic:
             text = "the other members refuse its keys, which were replaced after this copy of the node was made"
             remedy = f"restore a later backup, or {_renewal(error.old_keys)}"
-            self._refusing[ordinal] = Problem(KEYS_OUTDATED, text, remedy, needs_sync=error.old_keys is not None)
-        else:  # the other node may be the one that is wrong, or may not have heard the news yet
-            text = f"{label} refuses this node ({error.message})"
-            self._refusing[ordinal] = Problem("refused", text, error.hint or "", label)
+            self._replaced[ordinal] = Problem(KEYS_OUTDATED, text, remedy, needs_sync=error.old_keys is not None)
         self._publish()
 
     def reached(self, ordinal: int) -> None:
         """Notes that a member has answered this node's request."""
-        self._refusing.pop(ordinal, None)
+        self._forget_answer(ordinal)
+        self._accepting.add(ordinal)
         self._publish()
 
     def lost(self, ordinal: int) -> None:
         """Forgets a member that does not answer or has left, as nothing shows any more that its problems last."""
         self._closed.pop(ordinal, None)
         self._outdated.discard(ordinal)
-        self.reached(ordinal)
+        self._forget_answer(ordinal)
+        self._publish()
 
     def connected_back(self, ordinal: int, tried: Collection[int], answer: Mapping[str, bool], own: Document) -> None:
         """Notes whether a member could connect to these ports of this node. Other ports keep their last result."""
@@ -110,6 +118,17 @@ class Contacts:
         text = f"an older copy of this node has started at {host}, and does not take part"
         self._remember(SECOND_COPY, Problem("older_copy", text, "stop it, and delete its keys"))
 
+    def _forget_answer(self, ordinal: int) -> None:
+        self._refusing.pop(ordinal, None)
+        self._replaced.pop(ordinal, None)
+        self._accepting.discard(ordinal)
+
+    def _refusals(self) -> list[Problem]:
+        """The keys count as refused only if more members say so than accept them. Otherwise any one member could take
+        this node out of its load balancer."""
+        are_refused = len(self._replaced) > len(self._accepting)
+        return [*(self._refusing | self._replaced if are_refused else self._refusing).values()]
+
     def _remember(self, about: object, problem: Problem) -> None:
         if known := self._passing.pop(about, None):
             known[1].cancel()
@@ -134,7 +153,7 @@ class Contacts:
             for ordinal, ports in sorted(self._closed.items())
         ]
         passing = [problem for problem, _ in self._passing.values()]
-        self._roster.problems.set("contacts", [*self._refusing.values(), *closed, *passing])
+        self._roster.problems.set("contacts", [*self._refusals(), *closed, *passing])
         self._roster.see_outdated({*map(node_name, self._outdated)})
 
 

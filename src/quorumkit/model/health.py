@@ -26,7 +26,7 @@ from quorumkit.util.amounts import duration_words, size_words
 NOT_READY, PEERS_MISSING, SLOW_BLOCK = "not_ready", "peers_missing", "slow_block"
 CLOCK, PRIVATE, STUCK = "clock", "private", "transactions_stuck"
 
-KEYS_OUTDATED, SECOND_COPY, PORT_CLOSED = "keys_outdated", "second_copy", "port_closed"
+SECOND_COPY, PORT_CLOSED = "second_copy", "port_closed"
 UNKNOWN_MEMBER, PROCESS_DOWN = "unknown_member", "process_down"
 DECISION_WAITS, BLOCKED = "decision_waits", "contracts_blocked"
 

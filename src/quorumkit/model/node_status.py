@@ -41,6 +41,9 @@ CHECKPOINT_INTERVAL = 100
 
 _DAY = 86_400  # seconds
 
+KEYS_OUTDATED = "keys_outdated"
+"""Code of the problem of a node whose keys the other members refuse."""
+
 IDLE_PERIOD = "empty_block_period_seconds"
 """Figure of a node whose chain has a period for empty blocks, by the spec or by vote."""
 
@@ -174,8 +177,19 @@ class NodeStatus:
 
     @property
     def ready(self) -> bool:
-        """Whether the node is in sync with its peers, and so can serve requests."""
+        """Whether the node is in sync with its peers, so that commands can work with it."""
         return self.state == "running"
+
+    @property
+    def refusal(self) -> Problem | None:
+        """The problem of a node whose keys the other members refuse; None if they accept them."""
+        return next((each for each in self.problems or () if each.code == KEYS_OUTDATED), None)
+
+    @property
+    def can_serve(self) -> bool:
+        """Whether applications should use the node. One with refused keys gets no private transactions, but can still
+        be `ready`, which the commands that replace those keys need."""
+        return self.ready and self.refusal is None
 
     @property
     def complete(self) -> bool:
@@ -186,7 +200,7 @@ class NodeStatus:
         """The node's state, peers and errors in one line, which begins with `label` or with the node's name."""
         text = f"{label or self.name}: {self.state}, block {self.block if self.block is not None else '-'}, "
         text += f"{self.peers or 0} of {self.expected_peers} peers"
-        return "; ".join(filter(None, [text, self.error, self.trouble]))
+        return "; ".join(filter(None, [text, self.error, self.trouble, str(self.refusal or "")]))
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)

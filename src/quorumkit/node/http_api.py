@@ -23,9 +23,13 @@ from quorumkit.util.http_server import LimitedServer, ServerLimits
 #
 # `/healthz` answers 200 while the node program runs; restart the program if it does not answer. `/startz` answers 200
 # once the client of every node is up, after the nodes have agreed on a genesis if they must. `/readyz` answers 200
-# while every node is in sync with its peers. Otherwise both answer 503. Their text explains the state, one line per
-# node. `/readyz/NODE` checks a single node. `/status` returns the data of `quorumkit status` as JSON; `/validators`
-# returns the validators and pending votes that each node's client reports. `/metrics` is in the Prometheus text format.
+# while every node is in sync with its peers, and they accept its keys. Otherwise both answer 503. Their text explains
+# the state, one line per node. `/readyz/NODE` checks a single node. `/status` returns the data of `quorumkit status` as
+# JSON; `/validators` returns the validators and pending votes that each node's client reports. `/metrics` is in the
+# Prometheus text format.
+#
+# `/readyz` ignores paused private groups, as any member can pause one. The JSON-RPC port has the check for one group
+# (rpc/internal/privateapi/ready.go).
 
 
 Validators = Callable[[], Awaitable[Sequence[Mapping[str, Any]]]]
@@ -102,7 +106,7 @@ class HealthServer:
         statuses = [status for status in self._statuses() if name is None or status.name == name]
         if not statuses:
             return _text(404, "no such node")
-        return _verdict(statuses, lambda status: status.ready)
+        return _verdict(statuses, lambda status: status.can_serve)
 
     def _status(self) -> web.Response:
         # On one line, so that concatenated answers of several nodes can be separated.

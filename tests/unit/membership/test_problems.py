@@ -15,6 +15,7 @@ from quorumkit.membership.confirming import sign_welcome
 from quorumkit.membership.invitations import parse_invitation
 from quorumkit.membership.membership import Membership
 from quorumkit.membership.names import Resolver
+from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.membership.store import ExchangeStore
 from quorumkit.util.addresses import Endpoint
 from support.exchange_nodes import Chain, Participant
@@ -139,6 +140,25 @@ async def test_node_from_before_its_rotations_says_so_and_a_rotation_heals_it(ex
         await until_known(identity, bank)
         await until(lambda: not problems(restored) and not exchange_of(bank)._local.contacts.troubled, "it is healed")
         assert_ends("keys_outdated", during, listed(restored))
+
+
+async def test_keys_count_as_refused_only_if_most_answering_members_say_so(exchange_nodes, monkeypatch) -> None:
+    def refuse(member):
+        async def take_sender(*_, **__):
+            raise MemberRefusal("replaced", "its keys were replaced")
+
+        monkeypatch.setattr(exchange_of(member)._updater, "take_sender", take_sender)
+
+    async with exchange_nodes(1) as nodes:
+        bank = await found(nodes)
+        insurer, port = await join(nodes, bank, "insurer"), await join(nodes, bank, "port")
+        await until_all_are_peers(bank, insurer, port)
+        refuse(port)
+        await exchange_of(bank)._updater.sync_all()
+        assert [each.code for each in listed(bank)] == ["refused"]
+        assert problems(bank)["refused"].startswith("port refuses this node")
+        refuse(insurer)
+        await until(lambda: [*problems(bank)] == ["keys_outdated"], "it asks the insurer again by itself")
 
 
 async def test_early_backup_returns_with_an_invitation_of_any_member(exchange_nodes) -> None:

@@ -83,6 +83,18 @@ async def test_readiness_gives_the_reason() -> None:
     assert text == "node1: running, block 7, 2 of 2 peers\nnode2: failed, block -, 0 of 2 peers; no such file\n"
 
 
+async def test_node_with_refused_keys_has_started_but_is_not_ready() -> None:
+    refused = status(problems=[Problem("keys_outdated", "the other members refuse its keys", "replace them")])
+    text = "node1: running, block 7, 2 of 2 peers; the other members refuse its keys: replace them\n"
+    assert await ask([refused], "/readyz", "/readyz/node1", "/startz") == [(503, text), (503, text), (200, text)]
+    assert refused.ready  # the commands that replace its keys wait for that
+
+
+async def test_paused_group_leaves_the_node_ready() -> None:
+    paused = status(problems=[Problem("group_held", "the group of bank and insurer is paused", "")])
+    assert await ask([paused], "/readyz") == [(200, "node1: running, block 7, 2 of 2 peers\n")]
+
+
 async def test_program_is_ready_when_all_nodes_are() -> None:
     assert (await ask([status(1), status(2)], "/readyz"))[0][0] == 200
 

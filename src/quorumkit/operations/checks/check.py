@@ -16,7 +16,6 @@ from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.health import (
     BLOCKED,
-    KEYS_OUTDATED,
     NOT_READY,
     PEERS_MISSING,
     PRIVATE,
@@ -169,7 +168,7 @@ class Checker:
             if checked.ok:
                 await self._look_at_private_state(checked, connections)
             # A node that the others refuse does not learn of their new keys, and would blame them.
-            is_outdated = any(problem.code == KEYS_OUTDATED for _, problem in problems)
+            is_outdated = any(status.refusal for status in statuses)
             if can_change_parties(self._network.spec) and not is_outdated:
                 ready = {status.name for status in statuses if status.ready} - silent  # the others are reported above
                 asked = {name: rpc for name, rpc in connections.items() if name in ready}

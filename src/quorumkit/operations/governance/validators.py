@@ -12,7 +12,6 @@ from quorumkit.engines.base import Validator, ValidatorSet, Vote
 from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, RpcError, UsageError
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.health import KEYS_OUTDATED, problems_in
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.rules import ForkSupport
@@ -364,7 +363,7 @@ def _overview_of(nodes: Nodes, sets: Mapping[str, ValidatorSet], statuses: Seque
     names = {address_of(nodes, member): member.name for member in members}
     aliases = {member.name: member.alias for member in members if member.alias}
     former = {address: member.name for member in members for address in old_addresses(nodes, member)}
-    refused = frozenset(status.name for status, problem in problems_in(statuses) if problem.code == KEYS_OUTDATED)
+    refused = frozenset(status.name for status in statuses if status.refusal)
     overview = overview_from(nodes.spec.consensus.kind, sets, statuses, names)
     return replace(overview, aliases=aliases, former=former, refused=refused)
 

@@ -13,7 +13,7 @@ import pytest
 
 from quorumkit.cli import questions
 from quorumkit.errors import METHOD_NOT_FOUND, NotRunningError, RpcError
-from quorumkit.model.health import KEYS_OUTDATED
+from quorumkit.model.node_status import KEYS_OUTDATED
 from quorumkit.model.problems import Problem
 from quorumkit.operations.membership import identity_approval
 from support.fake_parties import FakeParties
