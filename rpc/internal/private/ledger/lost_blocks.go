@@ -16,8 +16,10 @@ import (
 
 // LostBlocks is a span of blocks in which the node may have had private results that it cannot get back.
 type LostBlocks struct {
-	First uint64  `json:"first"`
-	Last  *uint64 `json:"last"` // nil until the node has a new key
+	First    uint64   `json:"first"`
+	Last     *uint64  `json:"last"`     // nil until the node has a new key
+	KeptKeys []string `json:"keptKeys"` // that the backup has
+	LostKeys []string `json:"lostKeys"` // that had replaced them
 }
 
 // mayHaveSigned reports whether a retirement may be one that this node has signed, and has forgotten in a restore.
@@ -67,7 +69,7 @@ func (l *Ledger) LostBlocks() []LostBlocks {
 	defer l.lock.RUnlock()
 	all := make([]LostBlocks, len(l.keyLosses))
 	for i, loss := range l.keyLosses {
-		all[i].First = loss.First
+		all[i] = LostBlocks{First: loss.First, KeptKeys: loss.Kept, LostKeys: loss.Lost}
 		if _, last, hasEnded := l.Registry.EndOf(loss); hasEnded {
 			all[i].Last = &last
 		}
