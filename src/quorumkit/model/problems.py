@@ -87,6 +87,7 @@ OF_THE_NODE: Mapping[str, Kind] = {
     "group_held": Kind(
         f"a private group has waited for a payload for {HELD_SECONDS} s",
         invariant="private",
+        hidden_by=("keys_outdated",),
         is_confidential=True,
         checklist="private",
     ),

@@ -58,3 +58,11 @@ def test_dashboard_does_not_claim_blocks_without_a_quorum(unseen):
     statuses = [NodeStatus(f"node{n}", n, "validator", "running", problems=[problem]) for n in range(1, 5 - unseen)]
     summary = summarize_health("bft", statuses, unseen)
     assert (summary.level, summary.detail) == ("bad", f"{problem.text}.")
+
+
+def test_refused_keys_stand_for_the_groups_that_they_pause():
+    held = Problem("group_held", "the group of bank and insurer is paused", "see `quorumkit votes`")
+    status = NodeStatus("node1", state="running", problems=[held])
+    assert problems_of(status) == [held]
+    status.problems.append(refusal := Problem("keys_outdated", "the other members refuse its keys", ""))
+    assert problems_of(status) == [refusal]
