@@ -19,7 +19,8 @@ from quorumkit.cli.output import ProgressLine, is_terminal, warn
 from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
 from quorumkit.cli.reader import work_in
 from quorumkit.errors import SpecError, UsageError
-from quorumkit.model.directory import NetworkDirectory, default_directory
+from quorumkit.model.advice import FOR_OTHERS
+from quorumkit.model.directory import NetworkDirectory, default_directory, only_network_below
 from quorumkit.model.engine import all_engine_profiles, consensus_kinds, engine_profile, kinds
 from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory, directory_at
 from quorumkit.model.spec import NetworkSpec
@@ -229,7 +230,14 @@ def _chosen(named: NetworkDirectory | None, node: Path | None) -> NetworkDirecto
         if directory.exists() and directory.read_spec().member is None:
             raise UsageError(f"{node}: a whole network, not one node", hint=f"use --dir {node}, or {node}/nodes/node1")
         return directory if directory.exists() else NodeDirectory(node)
-    return named or directory_at(default_directory())
+    return named or directory_at(_default())
+
+
+def _default() -> Path:
+    """Returns the directory of a command that names none; see `FOR_OTHERS`."""
+    path, words = default_directory(), click.get_current_context().command_path.partition(" ")[2]
+    is_unset = not path.exists() and not read_path_variable("QUORUMKIT_NETWORK")
+    return (only_network_below() if is_unset and words.startswith(FOR_OTHERS) else None) or path
 
 
 def _with_private_secrets(directory: NetworkDirectory) -> NetworkDirectory:

@@ -46,7 +46,7 @@ def _with_directory(value: Any, key: str = "") -> Any:
 
 def print_line(text: str, *, for_others: bool = False) -> None:
     """Prints a line on standard output, without secrets in URLs. A line `for_others` has a command for other members'
-    operators, whose directories are not known here."""
+    operators, whose directories are not known here, so it must be one of `advice.FOR_OTHERS`."""
     click.echo(hide_secrets(reader().with_names(text) if for_others else reader()(text)))
 
 

@@ -27,6 +27,10 @@ WITHOUT_DIRECTORY = (
 )
 """Commands that work on no existing network, or name their own files."""
 
+FOR_OTHERS = ("node replace", "validators add", "votes")
+"""Commands that messages print for other members' operators, whose directories are not known. So these also find the
+only network in the current directory's folders. Other commands do not, as `up` would create ./mynet there."""
+
 _HAS_DIRECTORY = re.compile(r" (?:-d|--dir|--through|--rpc|--help)\b")
 _END_OF_OPTIONS = re.compile(r"(?= > |$)")
 _NODE = re.compile(r"`[^`]*`|\bquorumkit .*|(?<![^\s(])node\d+(?=$|[\s,;)]|'s\b|[.:](?:\s|$))")

@@ -47,6 +47,17 @@ def default_directory() -> Path:
     return _enclosing_network() or (Path() if Path(RECORD_NAME).is_file() else default)
 
 
+def only_network_below() -> Path | None:
+    """Returns the network in the current directory's folders, if there is exactly one. Like `_enclosing_network`, it
+    ignores other users' specs."""
+    found = []
+    with contextlib.suppress(OSError):
+        for folder in Path().iterdir():
+            with contextlib.suppress(OSError):  # a file, or a folder without a spec
+                found += [folder] if (folder / SPEC_NAME).lstat().st_uid == os.geteuid() else []
+    return found[0] if len(found) == 1 else None
+
+
 def _enclosing_network() -> Path | None:
     """Returns the nearest network above the current directory. Ignores other users' specs, such as one in /tmp, because
     a spec can name a program to run."""

@@ -93,6 +93,27 @@ def test_mynet_comes_before_the_network_above(monkeypatch):
     assert default_directory() == Path("mynet")
 
 
+@pytest.mark.parametrize("command", ["votes approve add-port", "votes", "validators add port", "node replace port"])
+def test_command_for_other_operators_finds_the_only_network_below(command, monkeypatch, capsys):
+    def directory_of(words):
+        run(words.split())
+        return capsys.readouterr().err.removeprefix("error: ").split(":")[0].split("/")[0]
+
+    for name in ("mail", "ledger"):
+        Path(name).mkdir()
+    Path("invitation").touch()
+    Path("ledger/quorumkit.yaml").write_text("unknown: 1\n")  # its error names the file
+    assert (directory_of(command), directory_of("down")) == ("ledger", "mynet")
+    with monkeypatch.context() as patch:
+        patch.setenv("QUORUMKIT_NETWORK", "mistyped")
+        assert directory_of(command) == "mistyped"
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "geteuid", lambda: Path().stat().st_uid + 1)
+        assert directory_of(command) == "mynet"
+    Path("mail/quorumkit.yaml").touch()
+    assert directory_of(command) == "mynet"
+
+
 def test_network_above_of_another_user_is_ignored(tmp_path, monkeypatch):
     Path("quorumkit.yaml").write_text("name: outer\n")
     Path("project").mkdir()
