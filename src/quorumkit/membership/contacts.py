@@ -183,7 +183,7 @@ def _renewal(named: Collection[str] | None) -> str:
     keys = [key for key in ("account" if "account" in named else "validator", "tm") if key in named]
     commands = " and then ".join(f"`quorumkit keys rotate --key {key} --again`" for key in keys)
     loss = (
-        "; the other parties then give your contracts back, in `quorumkit votes`, but this node loses their "
+        "; the other parties then give your contracts back, in their `votes`, but this node loses their "
         "receipts and events since the earlier change of its TM key, and the contracts that have no other party"
     )
     parties = loss if "tm" in keys else ""

@@ -12,6 +12,7 @@ from quorumkit.cli.main import run
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.client_errors import NONCE_TAKEN
 from quorumkit.model.node_status import CATCHING_UP
+from quorumkit.model.problems import Problem
 from quorumkit.operations.privacy import private, private_contracts
 from support.commands import Result
 from support.fake_parties import FakeParties
@@ -409,6 +410,15 @@ def test_incident_is_acknowledged_on_each_node_that_has_it(bank: FakeParties, co
     ended = command("acknowledge ABABABABABAB --json").json["acknowledged"]
     assert [each["node"] for each in ended] == ["node1", "node3"]
     assert "no incident is open" in command("acknowledge abababababab").out
+
+
+def test_list_names_refused_keys_as_the_one_cause_of_paused_groups(bank: FakeParties, command: Command) -> None:
+    bank.found(77, "node1", "node2")
+    bank.nodes["node1"].answers["quorumkit_privateStatus"] = {"held": [{"text": f"group {n} waits"} for n in range(3)]}
+    assert command("list").err.count("waits") == 3
+    bank.platform.problems["node1"] = [Problem("keys_outdated", "the other members refuse its keys", "")]
+    (warning,) = command("list").err.splitlines()
+    assert "on node1, private contracts are paused, as the other members refuse its keys" in warning
 
 
 def test_list_says_which_nodes_have_taken_payloads_of_earlier_releases(bank: FakeParties, command: Command) -> None:

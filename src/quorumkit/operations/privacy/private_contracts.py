@@ -291,6 +291,10 @@ async def load_overview(
         is_earlier = name in found.failures and is_unknown_method(found.failures[name])
         hint = "run `quorumkit up --restart`, which updates it" if is_earlier else "see `quorumkit status`"
         raise NodeError(reason, hint=hint) from found.failures.get(name)
+    for name in (status.name for status in statuses if status.refusal):
+        if name in answers and answers[name].paused:  # one group can wait under each set of parties that it has had
+            cause = f"on {name}, private contracts are paused, as the other members refuse its keys"
+            answers[name] = replace(answers[name], paused=[f"{cause}; see `quorumkit status`"])
     order = sorted(answers, key=lambda name: (answers[name].is_behind, -answers[name].block, len(name), name))
     with expecting("private contracts"):
         overview = _combine({name: answers[name] for name in order}, unreachable)
