@@ -18,27 +18,14 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations.exports.state import addresses_in_blocks
 from quorumkit.operations.network import load_network
 from quorumkit.util.reporting import silent
-from support.members import edit_spec, own_status, running_members, waiting_for
+from support.members import back_up, edit_spec, own_status, running_members, waiting_for
 from support.networks import brought_up, eventually, quorumkit
 from support.outages import OUTAGES, write_during
 from support.private_client import GAS, STORAGE, Client
 from support.private_contracts import problem_of
-from support.releases import FIRST_WITH_TAGS, release_environment
+from support.releases import FIRST_WITH_TAGS
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
-
-
-def back_up(member, folder):
-    """Returns a function that replaces the stopped member's directory with this backup."""
-    env = {"QUORUMKIT_PASSPHRASE": "these keys guard nothing"} | release_environment(member.release)
-    folder.mkdir()
-    assert quorumkit("backup", member.path, "--output", folder, env=env).code == 0
-
-    def restore():
-        shutil.rmtree(member.path)
-        assert quorumkit("restore", folder, member.path, env=env).code == 0
-
-    return restore
 
 
 def client_of(member, path=""):
@@ -130,10 +117,16 @@ def test_node_from_before_its_new_tm_key_refuses_what_it_has_lost(tmp_path):
         refused = quorumkit("up", insurer.path)
         assert (refused.code, "loses their receipts and events" in refused.err) == (1, True), refused
         problem_of(insurer, "results_lost")
-        assert "does not bring back the private receipts" in insurer.on_node("keys rotate --key tm --again").err
+        assert "quorumkit votes" not in refused.err + insurer.run("status").out  # it has nothing to offer here
+        begun = insurer.on_node("keys rotate --key tm --again", code=3)
+        assert "does not bring back the private receipts" in begun.err
+        assert "no party can write to 1 private contract" in begun.out
         proposed = bank.on_node("votes approve", waiting_for(bank, "hand-over-insurer"), code=3)
         assert f"insurer has the new TM key {own_status(insurer)['tm_key']}" in proposed.err
-        assert "only bank vouches" in insurer.on_node("votes approve", waiting_for(insurer, "parties-")).err
+        offer = waiting_for(insurer, "parties-")
+        assert f"you run: quorumkit votes approve {offer}" in insurer.on_node("keys rotate --key tm", code=3).out
+        assert "only bank vouches" in insurer.on_node("votes approve", offer).err
+        assert "has a new tm key" in insurer.on_node("keys rotate --key tm").out
         after, node = write(), client_of(insurer, path)
 
         assert len(client_of(bank, path)("eth_getLogs", {"fromBlock": "0x0", "address": contract})) == 3

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Any
@@ -121,3 +122,16 @@ def edit_spec(member: RunningNetwork, section: str, **fields: object) -> None:
     spec = yaml.load(path)
     spec.setdefault(section, {}).update(fields)
     yaml.dump(spec, path)
+
+
+def back_up(member: RunningNetwork, folder: Path) -> Callable[[], None]:
+    """Returns a function that replaces the stopped member's directory with this backup."""
+    env = {"QUORUMKIT_PASSPHRASE": "these keys guard nothing"} | release_environment(member.release)
+    folder.mkdir()
+    assert quorumkit("backup", member.path, "--output", folder, env=env).code == 0
+
+    def restore() -> None:
+        shutil.rmtree(member.path)
+        assert quorumkit("restore", folder, member.path, env=env).code == 0
+
+    return restore

@@ -44,6 +44,7 @@ from quorumkit.operations.privacy.private_contracts import (
     Page,
     can_change_parties,
     counted,
+    list_contracts,
     listed,
     load_overview,
     nodes_of,
@@ -300,8 +301,36 @@ async def _move_contracts(nodes: OpenNetwork, name: str, rotation: Rotation, pro
             return Rotated(label, rotation, left=f"private contracts still have the old key: {updates.failures[0]}")
         await asyncio.sleep(_RETRY_DELAY)
     if not (open_ := {f"parties-{short(each.address or '')}" for each in updates.changes if each.missing}):
-        return Rotated(label, rotation)
+        return await _await_return(nodes, name, rotation)
     return Rotated(label, rotation, tuple(each for each in await _party_decisions(nodes) if each.id in open_))
+
+
+async def _await_return(nodes: OpenNetwork, name: str, rotation: Rotation) -> Rotated:
+    """Returns what is left for the contracts of a TM key that a restore has lost. The node is no party of these any
+    more, so only the other parties can propose to give them back."""
+    label, losses = nodes.label(name), (await private_status(nodes, name)).get("lostBlocks") or ()
+    lost = {key for each in losses if rotation.old.tm_key in each.get("keptKeys", ()) for key in each["lostKeys"]}
+    if not lost:
+        return Rotated(label, rotation)
+    overview = await list_contracts(nodes)
+    blocked = [
+        contract
+        for contract in overview.contracts.values()
+        if any(party.key in lost for party in contract.parties)
+        and any(party.membership == "member" for party in contract.parties)
+    ]
+    if not blocked:
+        return Rotated(label, rotation)
+    addresses = {contract.address for contract in blocked}
+    offers = {f"parties-{short(each.address)}" for each in overview.pending if addresses.intersection(each.contracts)}
+    if waiting := tuple(each for each in await _party_decisions(nodes) if each.id in offers):
+        return Rotated(label, rotation, waiting)
+    return Rotated(
+        label,
+        rotation,
+        left=f"no party can write to {counted(blocked)} until the lost key is replaced. Another party proposes that "
+        f"with `votes approve hand-over-{label}`; if none will, --cancel ends the wait",
+    )
 
 
 async def _party_decisions(nodes: OpenNetwork) -> list[Decision]:

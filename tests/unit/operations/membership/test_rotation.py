@@ -13,7 +13,7 @@ from quorumkit.model.rotation import Rotation
 from quorumkit.operations.governance.voting import Decision
 from quorumkit.operations.membership import hand_over, rotation
 from quorumkit.operations.privacy.private import PartyChange
-from quorumkit.operations.privacy.private_contracts import Contract, Party
+from quorumkit.operations.privacy.private_contracts import Contract, Overview, Party, Proposal
 from quorumkit.operations.privacy.private_members import Affected, PartyUpdates
 from support.operators import on_chain
 
@@ -224,6 +224,33 @@ def test_tm_key_is_finished_when_the_parties_have_approved(create, monkeypatch):
     world.keys.rotation = waiting
     assert "the parties can still approve it" in world.run(None, "keys rotate node2 --key tm --cancel")
     assert world.keys.rotation is None
+
+
+def test_change_after_a_restore_is_open_until_the_contracts_of_the_lost_key_are_back(create, monkeypatch):
+    world = create()
+    record = world.chain.records["node2"]
+    world.chain.change("node2", node=replace(record.node, identity=replace(record.identity, tm_key="kept")))
+    lost, other = Party("lost"), Party("key", "node3", "member")
+    shared, alone = Contract("0x01", (lost, other), (), "left", {}), Contract("0x02", (lost,), (), "left", {})
+    contracts, proposals = {"0x01": shared, "0x02": alone}, {}
+    loss = {"first": 5, "last": 9, "keptKeys": ["kept"], "lostKeys": ["lost"]}
+    decision = Decision("parties-abababababab", "parties", "give it back", False, 2, ("node3",), (), ("node2",), ())
+    monkeypatch.setattr(rotation, "can_change_parties", lambda _: True)
+    monkeypatch.setattr(rotation, "private_status", AsyncMock(return_value={"lostBlocks": [loss]}))
+    monkeypatch.setattr(rotation, "list_contracts", AsyncMock(return_value=Overview(contracts, proposals, {}, {})))
+    monkeypatch.setattr(rotation, "_party_decisions", AsyncMock(return_value=[decision]))
+    command = "keys rotate node2 --key tm --again"
+
+    shown = world.run(None, command, code=3)
+    assert "no party can write to 1 private contract (0x01)" in shown
+    assert "`votes approve hand-over-node2`" in shown
+    proposals["offer"] = Proposal("0x" + "ab" * 20, ("0x01",), (), (), (), "open")
+    assert "votes approve parties-abababababab" in world.run(None, command, code=3)
+    del contracts["0x01"]
+    assert "has a new tm key" in world.run(None, command)
+
+    contracts["0x01"], loss["keptKeys"] = shared, ["older"]  # a contract that never came back holds up no later change
+    assert "has a new tm key" in world.run(None, command)
 
 
 @pytest.mark.parametrize(
