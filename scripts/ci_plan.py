@@ -45,6 +45,7 @@ AREAS = {
     "rpc/internal/link/*": ["*/test_link.py"],
     "rpc/internal/outbox/*": ["*/test_sending*", "*/test_acknowledged_*", "*/test_waiting_transaction.py"],
     "rpc/internal/queue/*": ["*/test_private_queue.py", "*/test_private_url.py", "*/test_markers.py"],
+    "rpc/internal/privateapi/ready.go": ["*/test_second_node.py"],
     "rpc/internal/privateapi/*": ["*/test_two_urls.py"],
     "rpc/internal/private*": ["*/test_private_*", "*/test_markers.py", "*/test_chain_views.py", "*/test_settlement.py"],
     "rpc/*": ["*/test_rpc_*", "*/test_logs_and_receipts.py"],
