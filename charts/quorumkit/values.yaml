@@ -304,7 +304,8 @@ probes:
     periodSeconds: 1
     timeoutSeconds: 5
     failureThreshold: 1800
-  # -- Succeeds while the node is in sync with its peers and receives blocks. The RPC Service uses only ready nodes.
+  # -- Succeeds while the node is in sync with its peers, and they accept its keys. The RPC Service uses only ready
+  # nodes.
   readiness:
     periodSeconds: 2
     timeoutSeconds: 5

@@ -10,7 +10,7 @@ import pyrage
 import pytest
 
 from quorumkit.model.recipients import EXAMPLE
-from support.cluster import eventually
+from support.cluster import eventually, is_ready, restarts
 from support.key_services import needs_vault, running_vault
 from support.member_releases import Member
 from support.object_store import needs_weed, running_store
@@ -149,3 +149,69 @@ def test_members_return_from_their_backups(default_tag: str, members: list[Membe
         insurer.kubectl("delete", "secret", "identity")  # a volume with data needs none
         insurer.delete_pods(0)
         assert insurer.running(peers=1)["account"] == joined["account"]
+
+
+@pytest.mark.slow
+@needs_weed
+def test_pod_with_refused_keys_is_unready_and_can_be_repaired(
+    default_tag: str, members: list[Member], tmp_path: Path
+) -> None:
+    bank, insurer = members
+
+    def has_endpoint(service: str) -> bool:
+        slices = insurer.get("endpointslices", f"--selector=kubernetes.io/service-name={service}")["items"]
+        return any(each["conditions"]["ready"] for part in slices for each in part["endpoints"] or ())
+
+    def approve(member: Member, start: str, code: int = 0) -> None:
+        def waiting() -> list[str]:
+            decisions = json.loads(member.quorumkit("votes", "--json"))["decisions"]
+            return [each["id"] for each in decisions if each["id"].startswith(start) and each["waits_for"]]
+
+        member.quorumkit("votes", "approve", eventually(waiting, start, pause=2)[0], code=code)
+
+    def reads_contract() -> bool:
+        return insurer.quorumkit("console", "--exec", f"storage.at({contract}).get()", code=None).strip() == "7"
+
+    with running_store(tmp_path / "store", bank.this_machine()) as store:
+        place = {"to": f"{store.address}/insurer", "existingSecret": "store", "schedule": "0 0 1 1 *"}
+        backup = BACKUP | place | {"endpoint": store.tls_endpoint, "ca": store.authority.read_text()}
+        credentials = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION")
+        insurer.create_secret("store", **{name: store.environment[name] for name in credentials})
+        insurer.create_secret("identity", identity=str(IDENTITY))
+        bank.start(default_tag, {"name": "bank"}, network={"name": "ledger", "privateTransactions": True})
+        bank.running(peers=0)
+        invitation = json.loads(bank.quorumkit("members", "invite", "insurer", "--json"))["invitation"]
+        insurer.create_secret("invitation", invitation=invitation)
+        invited = {"invitation": {"existingSecret": "invitation"}}
+        insurer.start(default_tag, invited, backup=backup)
+        insurer.running(peers=1)
+        eventually(lambda: any(name.endswith(".backup") for name in store.objects("insurer")), "the first backup")
+        contract = bank.console(0, "storage.deploy(7, ['insurer']).address")
+        eventually(reads_contract, "the private value", pause=2)
+        insurer.quorumkit("keys", "rotate", "--key", "tm", code=3)
+        approve(bank, "parties-")
+        insurer.quorumkit("keys", "rotate", "--key", "tm")
+
+        insurer.kubectl("delete", "secret", "invitation")
+        insurer.lose_volume()
+        eventually(lambda: insurer.pods() and "is lost" in insurer.last_words(0), "the pod names the loss")
+        insurer.start(default_tag, invited, backup=backup, restore=RESTORE | {"from": place["to"]})
+        insurer.delete_pods(0)
+        insurer.running(peers=1)
+        eventually(lambda: "refuse its keys" in insurer.quorumkit("node", "status"), "the refusal", pause=2)
+        assert "keys rotate --key tm --again" in insurer.quorumkit("status")
+        insurer.quorumkit("votes")
+        insurer.quorumkit("node", "repair", "insurer", "private-state", "--yes")
+        # The node is in sync, so a probe that ignored the refusal would pass.
+        probe = ("exec", "insurer-0", "--", "sh", "-c", "wget -q -O - http://127.0.0.1:9545/readyz 2>&1")
+        assert "503" in insurer.kubectl(*probe, code=None)
+        eventually(lambda: not is_ready(insurer.pod(0)) and not has_endpoint("insurer-rpc"), "the pod is unready")
+        assert has_endpoint("insurer-0-peer") and has_endpoint("insurer-peers")
+
+        insurer.quorumkit("keys", "rotate", "--key", "tm", "--again", code=3)
+        eventually(lambda: has_endpoint("insurer-rpc"), "the pod is ready")
+        approve(bank, "hand-over-insurer", code=3)
+        approve(insurer, "parties-")
+        insurer.quorumkit("keys", "rotate", "--key", "tm")
+        eventually(reads_contract, "the private value is back", pause=2)
+        assert restarts(insurer.pod(0)) == 0

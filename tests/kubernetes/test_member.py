@@ -42,6 +42,17 @@ def test_invited_release_needs_no_join_secret_and_opens_all_peer_ports() -> None
     assert ports == {30303, 9546, 26656, 26657, 9001}
 
 
+def test_unready_pod_is_closed_to_applications_and_open_to_members() -> None:
+    documents = rendered(INVITED)
+    services = {name: each["spec"] for (kind, name), each in documents.items() if kind == "Service"}
+    unready = {name for name, service in services.items() if service.get("publishNotReadyAddresses")}
+    assert unready == {"mynet-peers", "mynet-0-peer"}
+    assert {port["name"] for name in services.keys() - unready for port in services[name]["ports"]} == {"rpc"}
+    [node] = documents["StatefulSet", "mynet"]["spec"]["template"]["spec"]["containers"]
+    paths = [node[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "liveness", "readiness")]
+    assert paths == ["/startz", "/healthz", "/readyz"]  # the first two restart a pod, and ignore refused keys
+
+
 def test_member_may_dial_every_port_of_the_others_and_opens_only_its_own() -> None:
     peers = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
     policy = rendered(INVITED | {"consortium": {"peers": peers}})["NetworkPolicy", "mynet"]["spec"]
