@@ -22,6 +22,7 @@ pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft"), pytest.mark.t
 FOUND = {
     "all known members have moved": "move:bank restore:insurer:0",
     "two keys are newer than the backup": "rotate:carrier:tm rotate:carrier:validator restore:carrier:0",
+    "a node was removed under the key that it has lost": "rotate:insurer:tm remove_party:insurer:1 restore:insurer:0",
     "a replacement arrives before its welcome": "join:member5 replace:member5 rotate:bank:node restore:carrier:0",
     "a contract has an old key of an expelled member": (
         "remove_party:insurer:1 replace:bank join:member5 vote_in:member5 expel:bank "

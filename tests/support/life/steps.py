@@ -196,6 +196,8 @@ class Life:
         pass_on_request(result, self._running)
         if f"quorumkit node replace {name}" in result.out:
             self._approve_keys(name)
+        if "--cancel ends the wait" in result.out and any(each.former for each in self.model.contracts):
+            operator.run(f"keys rotate --key {key} --cancel")  # a contract may have lost a party since the backup
         self._answer_votes()
         assert operator.run(command).code == 0, "`votes` offers nothing, but the change is not finished"
         assert self._keys_of(operator)[key] != before[key]

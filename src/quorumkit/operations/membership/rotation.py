@@ -329,7 +329,8 @@ async def _await_return(nodes: OpenNetwork, name: str, rotation: Rotation) -> Ro
         label,
         rotation,
         left=f"no party can write to {counted(blocked)} until the lost key is replaced. Another party proposes that "
-        f"with `votes approve hand-over-{label}`; if none will, --cancel ends the wait",
+        f"with `votes approve hand-over-{label}`. If none has that step, the parties have changed since the backup, "
+        "which this node cannot see, and --cancel ends the wait",
     )
 
 
