@@ -88,7 +88,7 @@ def test_outdated_node_program_is_replaced_with_all_its_processes(
 ) -> None:
     directory, spec = edited(tmp_path)
     statuses = [
-        NodeStatus("node1", state="running", configured=time.time(), version=each) for each in (__version__, "0.3.0")
+        NodeStatus("node1", state="running", configured=time.time(), version=each) for each in (__version__, "0.2.0")
     ]
     assert needed_restart(directory, spec, statuses[:1]) is None
     needed = needed_restart(directory, spec, statuses[1:])
