@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/rpc/internal/auth"
+	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
@@ -143,6 +144,9 @@ func (c courier) sendTo(ctx context.Context, r queue.Round, g *statedb.Group) (o
 	if len(drafts) > 0 {
 		markers, errs := c.outbox.SendInOrder(ctx, drafts)
 		for i, marker := range markers {
+			if r.IsReplacement() && geth.IsNonceTaken(errs[i]) { // that error has the marker's nonces, and not the user's
+				errs[i] = errCannotReplace
+			}
 			outcomes = append(outcomes, queue.Outcome{Marker: marker, Err: errs[i]})
 		}
 	}
@@ -152,13 +156,15 @@ func (c courier) sendTo(ctx context.Context, r queue.Round, g *statedb.Group) (o
 	return outcomes
 }
 
+var errCannotReplace = refuse("%v: a private transaction can be replaced only with free gas, and while its marker is in no block",
+	txpool.ErrReplaceUnderpriced)
+
 // placeOfMarkers returns the account that sends the markers of a round, and the nonce if the marker replaces another.
 func (c courier) placeOfMarkers(ctx context.Context, r queue.Round) (common.Address, *hexutil.Uint64, error) {
 	if r.IsReplacement() {
 		from, nonce, isKept := c.outbox.PlaceOf(r.Replaces)
 		if !isKept || !c.outbox.CanReplace() {
-			return from, nil, refuse("%v: a private transaction can be replaced only with free gas, and while its marker is in no "+
-				"block", txpool.ErrReplaceUnderpriced)
+			return from, nil, errCannotReplace
 		}
 		return from, (*hexutil.Uint64)(&nonce), nil
 	}
