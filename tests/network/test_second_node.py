@@ -270,6 +270,8 @@ def test_application_continues_while_each_node_is_killed_in_turn(net):
         await starting
         await application.written(1)
         assert application.subscriptions == subscriptions + 1, "the application stays with the other node"
+        accounts = await asyncio.gather(*(application.ask_once("quorumkit_markerAccount") for _ in range(300)))
+        assert all(each == accounts[0] for each in accounts), "requests at once go to one node too"
 
     async def run():
         headers = {"Host": "ledger.bank.example", "Authorization": f"Bearer {net.key}"}
