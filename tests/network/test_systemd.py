@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import re
 import shlex
 import shutil
@@ -19,6 +20,7 @@ import pytest
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.recovery.signing_height import last_signed
+from quorumkit.model.spec_file import load_spec
 from support.certificates import authority, certify
 from support.commands import COMMAND
 from support.key_services import (
@@ -144,6 +146,15 @@ def test_sealed_validator_with_a_device_signs_after_a_boot(service, network, exp
         unit.start()
         send(network, 1, to=network.ask(1, "eth_accounts")[0])
         assert not [each for each in network.reported()["node1"]["problems"] if each["code"] != "device_slow"]
+        spec = network.path / "quorumkit.yaml"
+        spec.write_text(json.dumps(load_spec(spec) | {"ports": {"health": free_ports(1)[0]}}))
+        configured = network.reported()["node1"]["configured"]
+        bare = {name: os.environ[name] for name in ("PATH", "HOME", "QUORUMKIT_CACHE") if name in os.environ}
+        refused = subprocess.run(
+            [*COMMAND, "up", network.path, "--restart"], env=bare, capture_output=True, text=True, check=False
+        )
+        assert refused.returncode == 1 and "node1 was not restarted" in refused.stderr, refused.stderr
+        assert network.reported()["node1"]["configured"] == configured
         if service == "pkcs11":
             assert unit.run("ExecStop").returncode == 0
             unit.file.write_text(unit.file.read_text().replace(f'"{PIN}"', '"654321"'))

@@ -397,6 +397,10 @@ def up(
             from quorumkit.operations.lifecycle.link import check_restart
 
             asyncio.run(check_restart(network))
+        if needed.at_once:
+            from quorumkit.operations.lifecycle.signing import check_own_credentials
+
+            asyncio.run(check_own_credentials(network))
         with ProgressLine(quiet=as_json) as progress:
             if needed.at_once:
                 asyncio.run(network.platform.stop(None, progress))

@@ -1,4 +1,4 @@
-"""The last checks of `up`: validators can sign, and a systemd unit could start them by itself."""
+"""The checks of `up` that concern key services: validators can sign, also after a restart or a boot."""
 
 from __future__ import annotations
 
@@ -31,9 +31,10 @@ async def check_signing(network: OpenNetwork) -> None:
         names = [*directories][: 1 if has_one_program else None]
         await network.each(lambda name: network.call(name, "node_credentials", {}), names)
         _check_validators(await network.status())
-    if spec.runtime == "process" and is_started_by_systemd():
-        for name, directory in directories.items():
-            await asyncio.to_thread(_try_own_credentials, network.label(name), directory)
+    if is_started_by_systemd():
+        # A node that ran before the unit has the variables of a shell, which hide what the unit lacks until a boot.
+        outcome = "runs, but this unit could not use its keys after a boot"
+        await _try_own_credentials(network, outcome, "the unit's variables are in its EnvironmentFile")
 
 
 def _check_validators(statuses: Sequence[NodeStatus]) -> None:
@@ -48,17 +49,28 @@ def _check_validators(statuses: Sequence[NodeStatus]) -> None:
         raise KeyServiceError(text, hint=failures[0][1].remedy)
 
 
-def _try_own_credentials(name: str, directory: Path) -> None:
-    """Uses a node's key services from this process. A node that ran before the unit has the variables of a shell, so
-    it would otherwise hide what the unit lacks until the next boot."""
-    try:
+async def check_own_credentials(network: OpenNetwork) -> None:
+    """Checks that a node program with this command's environment could use the keys, before the running one stops.
+
+    Raises:
+        KeyServiceError: a seal does not open, or a device does not sign.
+    """
+    hint = "run this command with the node's credentials. To stop it all the same, run `quorumkit down`"
+    await _try_own_credentials(network, "was not restarted, as it could not use its keys afterwards", hint)
+
+
+async def _try_own_credentials(network: OpenNetwork, outcome: str, hint: str) -> None:
+    """Uses the key services of nodes that run as processes from this process."""
+
+    def use_keys(directory: Path) -> None:
         if seal := read_seal(directory):
             unwrap(seal)
         for key in device_keys(directory):
             key.probe(TIMEOUT)
-    except KeyServiceError as error:
-        advice = [error.hint, "the unit's variables are in its EnvironmentFile"]
-        raise KeyServiceError(
-            f"{name} runs, but this unit could not use its keys after a boot: {error.message}",
-            hint="; ".join(filter(None, advice)),
-        ) from None
+
+    for name in network.own if network.spec.runtime == "process" else ():
+        try:
+            await asyncio.to_thread(use_keys, network.directory.node(name))
+        except KeyServiceError as error:
+            advice = "; ".join(filter(None, [error.hint, hint]))
+            raise KeyServiceError(f"{network.label(name)} {outcome}: {error.message}", hint=advice) from None

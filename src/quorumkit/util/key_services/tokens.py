@@ -33,7 +33,10 @@ _LUNA_EDWARDS, _LUNA_EDDSA = _VENDOR_DEFINED + 0x12, _VENDOR_DEFINED + 0xC03
 _NOT_PERMITTED = " 0x68"
 """The end of python-pkcs11's message for CKR_KEY_FUNCTION_NOT_PERMITTED, for which it has no class."""
 _ALLOW_SIGNING = "allow it with the device's own tool, or create a key that may sign"
-_CHECK_LIBRARY = "check that the device is attached, and the settings and variables of its library"
+_CHECK_LIBRARY = (
+    "check that the device is attached, and the settings and variables of its library, which a node reads only when it "
+    "starts after `down`"
+)
 
 unattended = threading.Event()
 """Set in a node program, which does not log in to a token after a failed login: all nodes may have the wrong PIN."""
