@@ -56,7 +56,9 @@ OF_OBJECT_STORES = (
 
 def is_started_by_systemd() -> bool:
     """Whether this very process is a unit's command."""
-    return os.environ.get(UNIT_MARK) == str(os.getpid())
+    if UNIT_MARK in os.environ:
+        return os.environ[UNIT_MARK] == str(os.getpid())
+    return "INVOCATION_ID" in os.environ and os.getppid() == 1  # before version 248, as in RHEL 8
 
 
 def store_authority(environment: Credentials) -> str:
