@@ -372,7 +372,7 @@ def up(
     quorumkit up -n 5 --verify
     quorumkit up mynet --json
     """
-    from quorumkit.operations.lifecycle.restart import check_certificates, restart_in_turn
+    from quorumkit.operations.lifecycle.restart import restart_in_turn
     from quorumkit.operations.lifecycle.up import start_network
     from quorumkit.operations.lifecycle.url_changes import describe_moves
 
@@ -392,15 +392,7 @@ def up(
     needed = started.restart
     if needed and (restart or _confirm_restart(needed, as_json=as_json)):
         restart = True
-        check_certificates(network.directory, spec, needed.nodes)
-        if spec.member:
-            from quorumkit.operations.lifecycle.link import check_restart
-
-            asyncio.run(check_restart(network))
-        if needed.at_once:
-            from quorumkit.operations.lifecycle.signing import check_own_credentials
-
-            asyncio.run(check_own_credentials(network))
+        _check_before_restart(network, needed)
         with ProgressLine(quiet=as_json) as progress:
             if needed.at_once:
                 asyncio.run(network.platform.stop(None, progress))
@@ -430,6 +422,19 @@ def up(
             show_verification(verification)
     if verification and not verification.ok:
         raise click.exceptions.Exit(1)
+
+
+def _check_before_restart(network: OpenNetwork, needed: NeededRestart) -> None:
+    """Raises an error if the nodes would not work after the restart."""
+    from quorumkit.operations.lifecycle.link import check_restart
+    from quorumkit.operations.lifecycle.restart import check_certificates
+    from quorumkit.operations.lifecycle.signing import check_own_credentials
+
+    check_certificates(network.directory, network.spec, needed.nodes)
+    if network.spec.member:
+        asyncio.run(check_restart(network))
+    if needed.at_once:  # otherwise the node program goes on, with its credentials
+        asyncio.run(check_own_credentials(network))
 
 
 def _check_signing(network: OpenNetwork, started: StartResult) -> None:
