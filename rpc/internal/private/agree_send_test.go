@@ -9,7 +9,6 @@ import (
 
 	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
-
 	"quorumkit.invalid/rpc/internal/private/wire"
 )
 

@@ -219,7 +219,7 @@ func TestSettledTransactionIsNotUnknownDuringRepairs(t *testing.T) {
 			_, raw := c.signedCounter(a, ab)
 			c.commit(c.all()...)
 			params, paths := fmt.Sprintf(`["%v"]`, crypto.Keccak256Hash(raw)), []string{"/", c.groupAt(a, ab).Path()}
-			if first := c.portOf(a)("quorumkit_transactionStatus", params); first.Get("result.state").Str != "included" {
+			if first := c.lenientPort(a)("quorumkit_transactionStatus", params); first.Get("result.state").Str != "included" {
 				t.Fatal("the scene is wrong:", first.Raw)
 			}
 			if store == "chain" {
@@ -254,7 +254,7 @@ func TestTraceOfAFailedCallIsRefusedDuringAChainRepair(t *testing.T) {
 	withCall := c.blockAt(c.commit(c.all()...))
 	c.commit(c.all()...)
 	params := fmt.Sprintf(`["%v"]`, call)
-	if first := c.portOf(a)("debug_traceTransaction", params); first.Get("result.failed").Raw != "true" {
+	if first := c.lenientPort(a)("debug_traceTransaction", params); first.Get("result.failed").Raw != "true" {
 		t.Fatal("the scene is wrong:", first.Raw)
 	}
 	a = c.beginRepair(behind)
@@ -276,7 +276,7 @@ func TestNewFilterGivesNoOldEventsAfterAChainRepair(t *testing.T) {
 	c.private(a, 0, &logging, []byte{1}, "B")
 	head, group := c.blockAt(c.commit(c.all()...)), c.groupAt(a, ab).Path()
 	query := fmt.Sprintf(`[{"address":"%v","fromBlock":"latest"}]`, logging)
-	if served := c.portOf(a)("eth_getLogs", query); served.Get("result.#").Int() != 1 {
+	if served := c.lenientPort(a)("eth_getLogs", query); served.Get("result.#").Int() != 1 {
 		t.Fatal("the scene is wrong:", served.Raw)
 	}
 	a = c.beginRepair(behind)

@@ -398,7 +398,9 @@ func (c *consortium) goBack(to uint64) {
 		}
 	}
 	c.network.published = c.nonces[c.account(4)]
-	for party, store := range c.stores {
+	c.memory.forgetAfter(to)
+	for party := range c.nodes {
+		store := c.stores[party]
 		if err := os.WriteFile(filepath.Join(store, ledger.RestoredFile), []byte(header.Hash().Hex()), 0o600); err != nil {
 			c.Fatal(err)
 		}

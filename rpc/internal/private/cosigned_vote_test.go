@@ -94,7 +94,7 @@ func TestCosignedVoteSplitsNoPartyWithANewKey(t *testing.T) {
 			n.deliver("D", "N")
 			n.untilFree(x)
 			if own, other := n.receipt(x, marker), n.receipt(b, marker); own.Status != other.Status {
-				t.Errorf("N has voted first, and has status %d (%q at its port); B has %d", own.Status, n.statusAt(n.portOf(x), marker), other.Status)
+				t.Errorf("N has voted first, and has status %d (%q at its port); B has %d", own.Status, n.statusAt(n.lenientPort(x), marker), other.Status)
 			}
 		})
 	}

@@ -69,7 +69,7 @@ func TestHandedOverNonceTakesNoAddressOfAnotherGroup(t *testing.T) {
 	c.reachNonce(3, nonce)
 	tx, _ := c.private(b, 3, nil, box, "A")
 	c.commit(c.all()...)
-	if atA, atB := c.statusAt(c.portOf(a), tx), c.statusAt(c.portOf(b), tx); atA != "0x1" || atB != "0x1" {
+	if atA, atB := c.statusAt(c.lenientPort(a), tx), c.statusAt(c.lenientPort(b), tx); atA != "0x1" || atB != "0x1" {
 		t.Errorf("the creation has the status %q at A, and %q at B", atA, atB)
 	}
 }

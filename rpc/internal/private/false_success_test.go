@@ -60,7 +60,7 @@ func TestPendingReceiptsShowNoSuccessOfAFailingCall(t *testing.T) {
 	plain, group := (<-answers[0]).Get(field).Str, (<-answers[1]).Get(field).Str
 	c.publish(marker)
 	c.commit(c.all()...)
-	if status := c.statusAt(c.portOf(a), call); plain != "" || group != "" || status != "0x0" {
+	if status := c.statusAt(c.lenientPort(a), call); plain != "" || group != "" || status != "0x0" {
 		t.Errorf("the pending block shows %q and %q, and the receipt %q", plain, group, status)
 	}
 }
@@ -73,7 +73,7 @@ func TestTraceOfAVoidedCallIsNoSuccess(t *testing.T) {
 	c.edit("D", hasLeft, a, b)
 	c.void(a, b)
 	c.untilFree(a, b)
-	port := c.portOf(a)
+	port := c.lenientPort(a)
 	if status := c.statusAt(port, marker); status != "0x0" {
 		t.Fatal("the scene is wrong:", status)
 	}
@@ -91,14 +91,14 @@ func TestCountOfSignedTransactionsDoesNotGoBack(t *testing.T) {
 	c.commit(c.all()...)
 	c.signedCounter(c.nodes["B"], ab)
 	last, params := c.commit(c.all()...), fmt.Sprintf(`["%v"]`, c.account(3))
-	if first := c.portOf(c.nodes["A"])("quorumkit_privateGroups", params); first.Get("result.0.sent").Int() != 1 {
+	if first := c.lenientPort(c.nodes["A"])("quorumkit_privateGroups", params); first.Get("result.0.sent").Int() != 1 {
 		t.Fatal("the scene is wrong:", first.Raw)
 	}
 	c.stops["B"]()
 	c.setComparison("A", "B", tm.ComparisonFailed)
 	a = c.restore("A")
 	c.wait(a, last)
-	if now := c.portOf(a)("quorumkit_privateGroups", params).Get("result.0.sent"); now.Exists() && now.Int() != 1 {
+	if now := c.lenientPort(a)("quorumkit_privateGroups", params).Get("result.0.sent"); now.Exists() && now.Int() != 1 {
 		t.Errorf("the account had sent 1 transaction, and has sent %s while the group is paused", now.Raw)
 	}
 }
@@ -113,7 +113,7 @@ func TestTraceOfAFailureIsNoSuccess(t *testing.T) {
 		c.commit(c.all()...)
 		call, _ := c.private(a, 0, &contract, []byte{1}, "B")
 		c.commit(c.all()...)
-		port := c.portOf(a)
+		port := c.lenientPort(a)
 		if status := c.statusAt(port, call); status != "0x0" {
 			t.Fatal("the scene is wrong:", status)
 		}

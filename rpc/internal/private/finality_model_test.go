@@ -50,6 +50,7 @@ type consortium struct {
 type backup struct {
 	store    string
 	payloads map[string]*tm.Payload
+	digests  []tm.Digest
 }
 
 func newConsortium(n *network, seed uint64) *consortium {
@@ -85,7 +86,9 @@ func (c *consortium) copyOf(store string) string {
 
 func (c *consortium) backUp(party string) {
 	c.stops[party]()
-	c.edit(party, func(m *fakeManager) { c.backups[party] = backup{c.copyOf(c.stores[party]), maps.Clone(m.payloads)} })
+	c.edit(party, func(m *fakeManager) {
+		c.backups[party] = backup{c.copyOf(c.stores[party]), maps.Clone(m.payloads), slices.Clone(m.digests)}
+	})
 	c.startWith(party, c.stores[party])
 }
 

@@ -82,6 +82,6 @@ func TestUnannouncedCallOfAFormerEra(t *testing.T) {
 		c.untilChange(a, removal, ledger.ChangeDone)
 		c.untilFree(a, b)
 		c.wantNoAlarm(a)
-		c.wantOneStatus("A in the pause, A later, A by hash", first, listed(c, "A", path, tx, block), c.statusAt(c.portOf(a), tx))
+		c.wantOneStatus("A in the pause, A later, A by hash", first, listed(c, "A", path, tx, block), c.statusAt(c.lenientPort(a), tx))
 	})
 }

@@ -31,7 +31,7 @@ func TestTraceDoesNotRunWithoutAWiderPayload(t *testing.T) {
 	tx, _ := c.private(a, 0, &reader, word(0), "B")
 	c.commit(c.all()...)
 	params := fmt.Sprintf(`["%v",{"tracer":"callTracer"}]`, tx)
-	served := c.portOf(a)("debug_traceTransaction", params).Get("result")
+	served := c.lenientPort(a)("debug_traceTransaction", params).Get("result")
 	if !strings.HasSuffix(served.Get("output").Str, "2a") {
 		t.Fatal("the scene is wrong:", served.Raw)
 	}
@@ -43,7 +43,7 @@ func TestTraceDoesNotRunWithoutAWiderPayload(t *testing.T) {
 	a = c.restore("A")
 	c.commit(a)
 	c.wantValue(reader, returnSlot, 42, a)
-	if now := c.portOf(a)("debug_traceTransaction", params).Get("result"); now.Exists() && now.Raw != served.Raw {
+	if now := c.lenientPort(a)("debug_traceTransaction", params).Get("result"); now.Exists() && now.Raw != served.Raw {
 		t.Errorf("the trace had the output %s and gasUsed %s, and has %s and %s; incidents: %v",
 			served.Get("output"), served.Get("gasUsed"), now.Get("output"), now.Get("gasUsed"), a.Status().Incidents)
 	}
@@ -112,7 +112,7 @@ func TestStrangerTakesNoPastOfAChild(t *testing.T) {
 				c.takeAway("D")
 			})
 			params := fmt.Sprintf(`["%v","0x%x"]`, childOf(factory), c.commit(a, x))
-			served := c.portOf(x)("eth_getCode", params).Get("result").Str
+			served := c.lenientPort(x)("eth_getCode", params).Get("result").Str
 			c.private(a, 0, &factory, nil, "C")
 			if !isSameBlock {
 				c.commit(a, x)
@@ -120,10 +120,10 @@ func TestStrangerTakesNoPastOfAChild(t *testing.T) {
 			c.public(1, &wire.MarkerAddress, kept)
 			c.commit(a, x)
 			c.commit(a, x)
-			if atA := c.portOf(a)("eth_getCode", params).Get("result").Str; served != "0x" || atA != served || !x.IsPrivate(childOf(factory)) {
+			if atA := c.lenientPort(a)("eth_getCode", params).Get("result").Str; served != "0x" || atA != served || !x.IsPrivate(childOf(factory)) {
 				t.Fatal("the scene is wrong:", served, atA)
 			}
-			if now := c.portOf(x)("eth_getCode", params); now.Get("result").Str != served {
+			if now := c.lenientPort(x)("eth_getCode", params); now.Get("result").Str != served {
 				t.Errorf("C was a party at that block, has answered %s as A does, and now answers %s", served, now.Raw)
 			}
 		})
@@ -216,7 +216,7 @@ func TestAnotherArrivalTakesNoPastOfAChild(t *testing.T) {
 				c.takeAway("D")
 			})
 			params := fmt.Sprintf(`["%v","0x%x"]`, childOf(factory), c.commit(a, x))
-			served := c.portOf(x)("eth_getCode", params).Get("result").Str
+			served := c.lenientPort(x)("eth_getCode", params).Get("result").Str
 			c.private(a, 0, &factory, nil, "C")
 			if !isSameBlock {
 				c.commit(a, x)
@@ -225,10 +225,10 @@ func TestAnotherArrivalTakesNoPastOfAChild(t *testing.T) {
 			c.commit(a, x)
 			c.until("C has the other contract", c.has(x, other))
 			c.commit(a, x)
-			if atA := c.portOf(a)("eth_getCode", params).Get("result").Str; served != "0x" || atA != served || !x.IsPrivate(childOf(factory)) {
+			if atA := c.lenientPort(a)("eth_getCode", params).Get("result").Str; served != "0x" || atA != served || !x.IsPrivate(childOf(factory)) {
 				t.Fatal("the scene is wrong:", served, atA)
 			}
-			if now := c.portOf(x)("eth_getCode", params); now.Get("result").Str != served {
+			if now := c.lenientPort(x)("eth_getCode", params); now.Get("result").Str != served {
 				t.Errorf("C was a party at that block, has answered %s as A does, and now answers %s", served, now.Raw)
 			}
 		})

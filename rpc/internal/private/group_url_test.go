@@ -1,13 +1,12 @@
 package private
 
 import (
-	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/crypto"
-
 	"fmt"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -215,10 +214,10 @@ func TestFormerGroupStopsNoOtherURL(t *testing.T) {
 	c.set(c.nodes["D"], 0, other, 0, 80, abd...)
 	c.commit(c.all()...)
 	b := c.damageLastPayload("B", write(0, 81))
-	if answer := c.portOf(b)("eth_getCode", fmt.Sprintf(`["%v","latest"]`, other)); answer.Get("error.data.reason").Str != "stopped" {
+	if answer := c.lenientPort(b)("eth_getCode", fmt.Sprintf(`["%v","latest"]`, other)); answer.Get("error.data.reason").Str != "stopped" {
 		t.Fatal("the scene is wrong:", answer.Raw)
 	}
-	if answer := c.portOf(b)("eth_getCode", fmt.Sprintf(`["%v","latest"]`, contract)); !answer.Get("result").Exists() {
+	if answer := c.lenientPort(b)("eth_getCode", fmt.Sprintf(`["%v","latest"]`, contract)); !answer.Get("result").Exists() {
 		t.Fatal("the scene is wrong:", answer.Raw)
 	}
 	if answer := OpenPort(t, b, c.geth, path)("eth_blockNumber", "[]"); !answer.Get("result").Exists() {
@@ -253,7 +252,7 @@ func TestPausedChangeBlocksNoOldReadsOfOtherContracts(t *testing.T) {
 	c.commit(c.all()...)
 	c.untilChange(a, change, ledger.ChangeDone)
 	c.commit(c.all()...)
-	if answer := c.portOf(a)("eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0"}]`, contract)); !answer.Get("result").Exists() {
+	if answer := c.lenientPort(a)("eth_getLogs", fmt.Sprintf(`[{"address":"%v","fromBlock":"0x0"}]`, contract)); !answer.Get("result").Exists() {
 		t.Error(answer.Raw)
 	}
 }

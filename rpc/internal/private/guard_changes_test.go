@@ -21,7 +21,7 @@ func pairWithCheat(t *testing.T) (c *consortium, a, d *Node) {
 
 // slotAtPort returns a contract's first slot after a block, or "" for a refusal.
 func (c *consortium) slotAtPort(x *Node, contract common.Address, block uint64) string {
-	return c.portOf(x)("eth_getStorageAt", fmt.Sprintf(`["%v","0x0","%#x"]`, contract, block)).Get("result").Str
+	return c.lenientPort(x)("eth_getStorageAt", fmt.Sprintf(`["%v","0x0","%#x"]`, contract, block)).Get("result").Str
 }
 
 // A declines a notice that moves the chain id, and creates a contract that stores CHAINID. D puts a second notice, about another

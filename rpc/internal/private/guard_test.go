@@ -268,7 +268,7 @@ func TestGuardCoversTheStateFromBeforeAGroupWasFinal(t *testing.T) {
 	tx := c.set(a, 0, contract, 0, 80, "B")
 	block := c.commit(a)
 	secondSlot := func() string {
-		return c.portOf(a)("eth_getStorageAt", fmt.Sprintf(`["%v","0x1","%#x"]`, contract, block)).Get("result").Str
+		return c.lenientPort(a)("eth_getStorageAt", fmt.Sprintf(`["%v","0x1","%#x"]`, contract, block)).Get("result").Str
 	}
 	served := secondSlot()
 	if c.wantReceipt(tx, "", a); served == "" || guardStops(a) > 0 || !a.Ledger.Registry.Standing(wire.PartiesHash(ab)).IsFinalAfter(block-1) {

@@ -50,7 +50,7 @@ func overtakenRenewal(t *testing.T, versionOfB int) (c *consortium, contract, ch
 		kept = c.keptChange(change)
 	})
 
-	c.edit("N", func(m *fakeManager) { c.backups["N"] = backup{"", maps.Clone(m.payloads)} })
+	c.edit("N", func(m *fakeManager) { c.backups["N"] = backup{"", maps.Clone(m.payloads), nil} })
 	second := withoutMove(replacing("A", "N", contract))
 	second.Replace["D"] = "B"
 	c.change(map[string]*Node{"A": x, "N": x, "B": c.nodes["B"], "D": d}, "A", second)

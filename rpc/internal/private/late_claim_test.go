@@ -58,7 +58,7 @@ func (c *consortium) inventState(cheat string, h statedb.Handover, nonces []stat
 	}
 	for number, content := range []any{stated, []*statedb.StatePart{&part}} {
 		text, _ := rlp.EncodeToBytes(content)
-		if err := c.nodes[cheat].Manager.SendLabelled(c.Context(), text, cheat, recipients, h.Label(uint64(number))); err != nil {
+		if err := c.managerOf(cheat).SendLabelled(c.Context(), text, cheat, recipients, h.Label(uint64(number))); err != nil {
 			c.Fatal("setup: ", err)
 		}
 	}

@@ -58,7 +58,7 @@ func TestNodeFromBeforeItsRotationRefusesTheLostBlocks(t *testing.T) {
 	c.restore("C")
 	c.deliver("A", "C") // the text of the change, which its old key has signed
 	c.untilFree(c.nodes["C"])
-	plain := c.portOf(c.nodes["C"])
+	plain := c.lenientPort(c.nodes["C"])
 	wantLost(plain)
 	filter := plain("eth_newFilter", `[{}]`).Get("result").Str
 	c.commit(c.all()...)

@@ -128,7 +128,7 @@ func TestLaterBackupRefusesWhatAThirdKeyHasServed(t *testing.T) {
 	c.renewRestored("N", "O", "P", []string{"N", "C"}, contract)
 	check("P")
 	c.private(c.nodes["A"], 0, &contract, []byte{1}, "P")
-	c.wantAtPort(c.portOf(c.nodes["P"]), "1", ".#", "eth_getLogs", "%s", logsOfBlock(c.commit(c.all()...)))
+	c.wantAtPort(c.lenientPort(c.nodes["P"]), "1", ".#", "eth_getLogs", "%s", logsOfBlock(c.commit(c.all()...)))
 }
 
 // A thief of C replaces that retired key by its own, and sends the record from an account that is not the node's.
@@ -142,7 +142,7 @@ func TestThiefOfARetiredKeyCausesNoLoss(t *testing.T) {
 	}
 	c.signedBy(m, "C", "O")
 	c.private(a, 0, &contract, []byte{1}, "N")
-	c.wantAtPort(c.portOf(c.nodes["N"]), "1", ".#", "eth_getLogs", "%s", logsOfBlock(c.commit(c.all()...)))
+	c.wantAtPort(c.lenientPort(c.nodes["N"]), "1", ".#", "eth_getLogs", "%s", logsOfBlock(c.commit(c.all()...)))
 }
 
 // After an ordinary rotation, the node is set up again with only its present key.
@@ -156,7 +156,7 @@ func TestNodeWithoutItsFormerKeyServesItsPresentContracts(t *testing.T) {
 	c.startWith("N", c.TempDir())
 	c.commit(c.all()...)
 	c.untilFree(c.nodes["N"])
-	c.wantAtPort(c.portOf(c.nodes["N"]), "0x365fa0", "", "eth_getCode", `["%v","latest"]`, own)
+	c.wantAtPort(c.lenientPort(c.nodes["N"]), "0x365fa0", "", "eth_getCode", `["%v","latest"]`, own)
 }
 
 // The group's first waiting step is a call that waits for a handover. Behind it, A lacks the payload of a creation at the offered address.
@@ -192,7 +192,7 @@ func TestLateReturnOfAContractBreaksNoFilter(t *testing.T) {
 	c.deliver("A", "C")
 	c.untilFree(c.nodes["C"])
 	c.renewRestored("C", "N", "O", []string{"C"}, contract)
-	port := c.portOf(c.nodes["O"])
+	port := c.lenientPort(c.nodes["O"])
 	filter := port("eth_newFilter", `[{}]`).Get("result").Str
 	c.private(c.nodes["A"], 0, &contract, []byte{1}, "O")
 	block := c.commit(c.all()...)

@@ -202,6 +202,9 @@ func (m *fakeManager) sendLabelled(request *http.Request) (any, error) {
 }
 
 func (m *fakeManager) take(hash []byte, payload *tm.Payload) {
+	if _, isKnown := m.network.numbers[string(hash)]; !isKnown {
+		m.network.numbers[string(hash)] = len(m.network.numbers)
+	}
 	m.payloads[string(hash)] = payload
 	m.arrivals = append(m.arrivals, hash[:tm.HashBytes])
 }

@@ -61,7 +61,7 @@ func TestRestoredNodeServesNoCopyFromBeforeAFinalGroup(t *testing.T) {
 				t.Fatal("the scene is wrong: the group of A and B is not paused")
 			}
 			for _, at := range []string{fmt.Sprintf("%#x", block), "latest"} {
-				now := c.portOf(a)("eth_getStorageAt", fmt.Sprintf(`["%v","0x0","%s"]`, contract, at)).Get("result").Str
+				now := c.lenientPort(a)("eth_getStorageAt", fmt.Sprintf(`["%v","0x0","%s"]`, contract, at)).Get("result").Str
 				if now != "" && now != served {
 					t.Errorf("at %s, A has served %v, and serves %v; incidents: %v", at, common.HexToHash(served).Big(), common.HexToHash(now).Big(), a.Status().Incidents)
 				}

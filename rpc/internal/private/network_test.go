@@ -61,8 +61,13 @@ type network struct {
 	comparisonWait time.Duration // of the nodes that start later; they never stop waiting by default
 	hasOldMember   bool          // see old_member_test.go
 
+	memory         memory
+	isLife         bool // the test gives the memory its answers itself
+	expectsChanges bool // of answers
+
 	sync.Mutex
 	managers map[string]*fakeManager
+	numbers  map[string]int // of all payloads, in the order in which they were sent
 }
 
 // allAmsterdam runs the tests under the rules of Amsterdam: go test ./internal/private -amsterdam
@@ -83,6 +88,8 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 	n := &network{T: t, geth: rpctest.SocketPath(t, "geth.ipc"), config: &config,
 		nonces: map[common.Address]uint64{}, managers: map[string]*fakeManager{},
 		firstRecords: map[string]*types.Header{}, keptChanges: map[common.Address]bool{}}
+	n.memory = memory{answers: map[fact]remembered{}, names: map[*Node]string{}}
+	n.numbers = map[string]int{}
 	n.setRecoveryWait(rpctest.Patience)
 	alloc := types.GenesisAlloc{}
 	for i := range 5 {
@@ -107,7 +114,7 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 
 // withRepeats lets the second opening or checkpoint of a group into the chain, for the generated tests.
 func (n *network) withRepeats() *network {
-	n.takesRepeats = true
+	n.takesRepeats, n.isLife = true, true
 	return n
 }
 
@@ -293,6 +300,11 @@ func (n *network) node(party, store string) *Node {
 	}
 	x.Ledger.RecoveryWait = func() time.Duration { return time.Duration(n.recoveryWait.Load()) }
 	x.Ledger.ComparisonWait = cmp.Or(n.comparisonWait, time.Hour)
+	name := party
+	n.edit(party, func(m *fakeManager) { name = cmp.Or(m.name, party) })
+	n.memory.lock.Lock()
+	defer n.memory.lock.Unlock()
+	n.memory.names[x] = name
 	return x
 }
 
@@ -341,6 +353,9 @@ func (n *network) commit(executors ...*Node) uint64 {
 	for _, x := range executors {
 		n.wait(x, block)
 	}
+	if !n.isLife && len(executors) > 0 {
+		n.watch(executors, block)
+	}
 	return block
 }
 
@@ -385,4 +400,35 @@ func (n *network) until(what string, isSo func() bool) {
 	if !rpctest.Eventually(isSo) {
 		n.Fatal("not in time: " + what)
 	}
+}
+
+// newNetworkOfVersion returns a network whose members all declare a payload version.
+func newNetworkOfVersion(t *testing.T, version int, parties ...string) *network {
+	n := newNetwork(t, parties...)
+	for _, m := range n.managers {
+		m.version = version
+	}
+	return n
+}
+
+func (n *network) must(err error) {
+	n.Helper()
+	if err != nil {
+		n.Fatal(err)
+	}
+}
+
+// head returns the number of the chain's latest block.
+func (n *network) head() uint64 {
+	block, err := n.chain.Client().BlockNumber(context.Background())
+	if err != nil {
+		n.Error(err)
+	}
+	return block
+}
+
+func (n *network) payloadCount() int {
+	n.Lock()
+	defer n.Unlock()
+	return len(n.numbers)
 }

@@ -78,7 +78,7 @@ func TestStateAtABlockThatArrivesDuringAPause(t *testing.T) {
 	c.private(a, 0, nil, box, "B")
 	_, other := c.private(d, 0, nil, box, "A")
 	c.commit(c.all()...)
-	port, answer := c.portOf(a), make(chan gjson.Result, 1)
+	port, answer := c.lenientPort(a), make(chan gjson.Result, 1)
 	var params string
 	var first gjson.Result
 	c.withholding("B", []string{"A"}, func() {
@@ -127,7 +127,7 @@ func TestTraceOfABlockThatArrivesDuringTheRequest(t *testing.T) {
 				params = fmt.Sprintf(`["%#x"]`, next)
 			}
 			now := c.askAsBlockArrives(c.asking(path, method, params), method, "", instead...)
-			if status := c.statusAt(c.portOf(a), call); status != "0x0" {
+			if status := c.statusAt(c.lenientPort(a), call); status != "0x0" {
 				t.Fatal("the scene is wrong:", status)
 			}
 			if now.Get("result.status").Str == "0x1" || now.Get("result.0.status").Str == "0x1" {

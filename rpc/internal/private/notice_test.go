@@ -343,8 +343,8 @@ func TestStoredCallHasOneReceiptWhileANoticeIsOpen(t *testing.T) {
 	c, a, _, d := finalBoxes(t)
 	change := c.removedWhileDenied()
 	tx := c.storedCallWithoutD()
-	port := c.portOf(d)
-	atA, first := c.statusAt(c.portOf(a), tx.Hash()), c.statusAt(port, tx.Hash())
+	port := c.lenientPort(d)
+	atA, first := c.statusAt(c.lenientPort(a), tx.Hash()), c.statusAt(port, tx.Hash())
 	c.answer(d, change, true)
 	c.untilFree(d)
 	c.wantNoAlarm(d)
@@ -430,7 +430,7 @@ func TestAnswerThatIsCorrectedBeforeTheNextBlockCounts(t *testing.T) {
 				c.answer(a, change, false)
 			}
 			var answers sync.WaitGroup
-			port := c.portOf(a)
+			port := c.lenientPort(a)
 			vote := func(approves bool) {
 				if answer := port("quorumkit_votePartyChange", fmt.Sprintf(`["%v",%v]`, change, approves)); answer.Get("result").Str == "" {
 					t.Error(approves, answer.Raw)
@@ -497,7 +497,7 @@ func TestCorrectedAnswerIsReportedOnce(t *testing.T) {
 	c, _, _, d := finalBoxes(t)
 	change := c.removedFrom(c.contracts[1], false)
 	c.answer(d, change, false)
-	c.wantOneStatus("the failure, D", "0x0", c.statusAt(c.portOf(d), c.storedCallWithoutD().Hash()))
+	c.wantOneStatus("the failure, D", "0x0", c.statusAt(c.lenientPort(d), c.storedCallWithoutD().Hash()))
 	c.answer(d, change, true)
 	if incidents := d.Status().Incidents; len(incidents) != 1 || incidents[0].Kind != ledger.IncidentRewritten {
 		t.Error(incidents)

@@ -194,10 +194,6 @@ func (l *life) isSplitByForgery(party string, contract common.Address, parties [
 	return l.hasOldMember && !isFinal && slices.ContainsFunc(wire.Shared(parties, honestParties), differs)
 }
 
-func isOfFinalGroup(x *Node, receipt *wire.Receipt) bool {
-	return x.Ledger.Registry.Standing(receipt.Group).IsFinalAfter(receipt.Block - 1)
-}
-
 // hasForgedPast reports whether a forged change may keep some parties from becoming final, which finality-limits.md states as a limit.
 func (l *life) hasForgedPast(party string, parties []string) bool {
 	isNamed := slices.ContainsFunc(l.claimants, func(named []string) bool { return slices.Equal(named, parties) })

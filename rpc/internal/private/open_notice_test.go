@@ -100,11 +100,11 @@ func TestGroupURLRefusesWhileANoticeTakesItsChainID(t *testing.T) {
 func (c *consortium) wantKeptThroughApproval(change common.Address, call string) {
 	c.Helper()
 	d := c.nodes["D"]
-	first := c.portOf(d)("eth_call", call).Get("result").Str
+	first := c.lenientPort(d)("eth_call", call).Get("result").Str
 	c.answer(d, change, true)
 	c.untilFree(d)
-	if now := c.portOf(d)("eth_call", call); first != "" && now.Get("result").Str != first {
-		c.Errorf("D has returned %s, and now returns %s; A returns %s", first, now.Raw, c.portOf(c.nodes["A"])("eth_call", call).Raw)
+	if now := c.lenientPort(d)("eth_call", call); first != "" && now.Get("result").Str != first {
+		c.Errorf("D has returned %s, and now returns %s; A returns %s", first, now.Raw, c.lenientPort(c.nodes["A"])("eth_call", call).Raw)
 	}
 }
 

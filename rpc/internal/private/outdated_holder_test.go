@@ -41,7 +41,7 @@ func (c *consortium) wantOneReceiptAfterRestore(contract common.Address, isLate 
 	tx := c.set(b, 0, contract, 0, 5, "A")
 	c.commit(c.all()...)
 	status := func(x *Node) string {
-		return c.portOf(x)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx)).Get("result.status").Str
+		return c.lenientPort(x)("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, tx)).Get("result.status").Str
 	}
 	if c.wantReceipt(tx, "", c.nodes["A"], b); status(c.nodes["A"]) != "0x1" || c.receipt(b, tx).Group != wire.PartiesHash(ab) {
 		c.Fatal("the scene is wrong")

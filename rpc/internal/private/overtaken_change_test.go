@@ -158,7 +158,7 @@ func TestForgedOfferTakesNoPastOfAFinalContract(t *testing.T) {
 	c.commit(c.all()...)
 	c.commit(c.all()...)
 	params := fmt.Sprintf(`["%v","0x%x"]`, contract, before)
-	served := c.portOf(a)("eth_getCode", params).Get("result").Str
+	served := c.lenientPort(a)("eth_getCode", params).Get("result").Str
 	if c.wantParties(a, contract, ab...); served != "0x" {
 		t.Fatal("the scene is wrong:", served)
 	}
@@ -168,8 +168,8 @@ func TestForgedOfferTakesNoPastOfAFinalContract(t *testing.T) {
 	c.commit(c.all()...)
 	c.commit(c.all()...)
 	c.wantParties(a, contract, ab...)
-	atB := c.portOf(c.nodes["B"])("eth_getCode", params).Get("result").Str
-	if now := c.portOf(a)("eth_getCode", params); now.Get("result").Str != served {
+	atB := c.lenientPort(c.nodes["B"])("eth_getCode", params).Get("result").Str
+	if now := c.lenientPort(a)("eth_getCode", params); now.Get("result").Str != served {
 		t.Errorf("A has answered %s, B still answers %s, and A now answers %s", served, atB, now.Raw)
 	}
 }

@@ -32,7 +32,7 @@ var OpenURLs func(t *testing.T, x *Node, geth string, waits bool) func(path stri
 
 func OpenPort(t *testing.T, x *Node, geth, path string) Port { return OpenURLs(t, x, geth, true)(path) }
 
-func (n *network) portOf(x *Node) Port { return OpenPort(n.T, x, n.geth, "/") }
+func (n *network) lenientPort(x *Node) Port { return OpenPort(n.T, x, n.geth, "/") }
 
 // statusAt returns the status of a receipt, or "" if the port refuses.
 func (n *network) statusAt(port Port, tx common.Hash) string {
@@ -64,8 +64,8 @@ func TestUnannouncedCallHasOneReceipt(t *testing.T) {
 		tx := c.stored("D", &contract, write(0, 4))
 		c.publish(tx)
 		c.commit(c.all()...)
-		port := c.portOf(a)
-		first, atB := c.statusAt(port, tx.Hash()), c.statusAt(c.portOf(b), tx.Hash())
+		port := c.lenientPort(a)
+		first, atB := c.statusAt(port, tx.Hash()), c.statusAt(c.lenientPort(b), tx.Hash())
 		c.deliver("D", "A")
 		c.untilFree(a)
 		c.wantOneStatus("the failure, A, B, A later", "0x0", first, atB, c.statusAt(port, tx.Hash()))
@@ -76,10 +76,10 @@ func TestUnannouncedCallHasOneReceipt(t *testing.T) {
 		tx := c.stored("A", &c.contracts[2], write(0, 4))
 		c.publish(tx)
 		c.commit(c.all()...)
-		first := c.statusAt(c.portOf(b), tx.Hash())
+		first := c.statusAt(c.lenientPort(b), tx.Hash())
 		b = c.restore("B")
 		c.commit(b)
-		c.wantOneStatus("the failure, B, B while it recovers", "0x0", first, c.statusAt(c.portOf(b), tx.Hash()))
+		c.wantOneStatus("the failure, B, B while it recovers", "0x0", first, c.statusAt(c.lenientPort(b), tx.Hash()))
 	})
 }
 
@@ -95,7 +95,7 @@ func TestAnnouncementHidesNoFailureOfAPublicContract(t *testing.T) {
 	}
 	c.publish(tx)
 	c.commit(c.all()...)
-	port := c.portOf(a)
+	port := c.lenientPort(a)
 	first := c.statusAt(port, tx.Hash())
 	port("eth_getCode", fmt.Sprintf(`["%v","latest"]`, contract))
 	c.wantOneStatus("the public result, A, A after eth_getCode", "0x0", first, c.statusAt(port, tx.Hash()))
@@ -114,7 +114,7 @@ func TestSyncRetryOfAStoredCreationHasThePrivateReceipt(t *testing.T) {
 		t.Fatal(err)
 	}
 	raw, _ := tx.MarshalBinary()
-	port, answers := c.portOf(b), make(chan gjson.Result, 1)
+	port, answers := c.lenientPort(b), make(chan gjson.Result, 1)
 	go func() { answers <- port("eth_sendRawTransactionSync", fmt.Sprintf(`["%v"]`, hexutil.Bytes(raw))) }()
 	for len(answers) == 0 {
 		time.Sleep(200 * time.Millisecond)
@@ -134,12 +134,12 @@ func TestCallWithoutDataIsRefusedWhileTheNodeRecovers(t *testing.T) {
 	c.set(a, 0, c.contracts[2], 0, 42, "B")
 	c.commit(c.all()...)
 	call := fmt.Sprintf(`[{"to":"%v"},"latest"]`, c.contracts[2])
-	if before := c.portOf(b)("eth_call", call); !strings.HasSuffix(before.Get("result").Str, "2a") {
+	if before := c.lenientPort(b)("eth_call", call); !strings.HasSuffix(before.Get("result").Str, "2a") {
 		t.Fatal("the scene is wrong:", before.Raw)
 	}
 	b = c.restore("B")
 	c.commit(b)
-	if answer := c.portOf(b)("eth_call", call); !answer.Get("error").Exists() {
+	if answer := c.lenientPort(b)("eth_call", call); !answer.Get("error").Exists() {
 		t.Error("the call has returned 42, and now returns", answer.Get("result"))
 	}
 }
@@ -162,12 +162,12 @@ func TestEtherDoesNotOpenTheGate(t *testing.T) {
 		c.publish(c.withWei(3, c.sign(3, &c.contracts[2], nil)))
 		c.commit(c.all()...)
 		call, code := fmt.Sprintf(`[{"to":"%v","data":"0x00"},"latest"]`, c.contracts[2]), fmt.Sprintf(`["%v","latest"]`, c.contracts[2])
-		if before := c.portOf(b)("eth_call", call); !strings.HasSuffix(before.Get("result").Str, "2a") {
+		if before := c.lenientPort(b)("eth_call", call); !strings.HasSuffix(before.Get("result").Str, "2a") {
 			t.Fatal("the scene is wrong:", before.Raw)
 		}
 		b = c.restore("B")
 		c.commit(b)
-		port := c.portOf(b)
+		port := c.lenientPort(b)
 		for method, params := range map[string]string{
 			"eth_call": call, "eth_getCode": code, "eth_getStorageAt": fmt.Sprintf(`["%v","0x0","latest"]`, c.contracts[2]),
 			"eth_getLogs": fmt.Sprintf(`[{"address":"%v","fromBlock":"0x1"}]`, c.contracts[2]),
@@ -187,8 +187,8 @@ func TestEtherDoesNotOpenTheGate(t *testing.T) {
 		tx := c.stored("D", &contract, write(0, 4))
 		c.publish(tx)
 		c.commit(c.all()...)
-		port := c.portOf(a)
-		first, atB := c.statusAt(port, tx.Hash()), c.statusAt(c.portOf(b), tx.Hash())
+		port := c.lenientPort(a)
+		first, atB := c.statusAt(port, tx.Hash()), c.statusAt(c.lenientPort(b), tx.Hash())
 		c.deliver("D", "A")
 		c.untilFree(a)
 		c.wantOneStatus("A, B, A later", first, atB, c.statusAt(port, tx.Hash()))
@@ -202,7 +202,7 @@ func TestLateMarkerOfVersion1FailsOnItsSendersNode(t *testing.T) {
 	tx, _ := c.force(a, 1, wire.Transaction{Version: wire.Version1, To: &c.contracts[2], Data: write(0, 4), Parties: ab})
 	c.commit(c.all()...)
 	c.wantValue(c.contracts[2], 0, 0, a, b)
-	if status := c.statusAt(c.portOf(a), tx); status != "0x0" {
+	if status := c.statusAt(c.lenientPort(a), tx); status != "0x0" {
 		t.Error("the transaction has not run, and its sender's node shows the status", status)
 	}
 }
@@ -223,7 +223,7 @@ func TestStoredCallWithAValueHasOneReceipt(t *testing.T) {
 	block := c.commit(c.all()...)
 	group := OpenPort(t, a, c.geth, c.groupAt(a, ad).Path())
 	listed := c.listedStatus(group, block, tx.Hash())
-	c.wantOneStatus("the failure, eth_getTransactionReceipt, the group's eth_getBlockReceipts", "0x0", c.statusAt(c.portOf(a), tx.Hash()), listed)
+	c.wantOneStatus("the failure, eth_getTransactionReceipt, the group's eth_getBlockReceipts", "0x0", c.statusAt(c.lenientPort(a), tx.Hash()), listed)
 }
 
 func (n *network) listedStatus(port Port, block uint64, tx common.Hash) string {
@@ -259,7 +259,7 @@ func TestStoredCallThatFailsInPublicHasOneReceipt(t *testing.T) {
 	block := c.commit(c.all()...)
 	c.wantValue(contract, 0, 1, a, d)
 	group := OpenPort(t, a, c.geth, c.groupAt(a, ad).Path())
-	c.wantOneStatus("the failure, eth_getTransactionReceipt, the group's eth_getBlockReceipts", "0x0", c.statusAt(c.portOf(a), tx.Hash()), c.listedStatus(group, block, tx.Hash()))
+	c.wantOneStatus("the failure, eth_getTransactionReceipt, the group's eth_getBlockReceipts", "0x0", c.statusAt(c.lenientPort(a), tx.Hash()), c.listedStatus(group, block, tx.Hash()))
 }
 
 // The chain is shorter than before, as during `node repair NODE chain consensus`.
@@ -308,7 +308,7 @@ func TestAnnouncementOfAnotherAccountsTransferLeavesItsReceipt(t *testing.T) {
 	}
 	c.publish(tx)
 	c.commit(c.all()...)
-	c.wantOneStatus("the public result, A", "0x1", c.statusAt(c.portOf(a), tx.Hash()))
+	c.wantOneStatus("the public result, A", "0x1", c.statusAt(c.lenientPort(a), tx.Hash()))
 }
 
 // C has left a contract, and has become a party again. Its payloads are then restored from before its return.
@@ -326,13 +326,13 @@ func TestUnannouncedCallHasOneReceiptAtAPartyThatHasReturned(t *testing.T) {
 	tx := c.stored("A", &contract, write(0, 4))
 	c.publish(tx)
 	c.commit(c.all()...)
-	atA, first := c.statusAt(c.portOf(a), tx.Hash()), c.statusAt(c.portOf(c.nodes["C"]), tx.Hash())
+	atA, first := c.statusAt(c.lenientPort(a), tx.Hash()), c.statusAt(c.lenientPort(c.nodes["C"]), tx.Hash())
 	if atA != "0x0" || first != "0x0" {
 		t.Fatal("the scene is wrong:", atA, first)
 	}
 	restored := c.restore("C")
 	c.commit(restored)
-	c.wantOneStatus("A, C, C while it recovers", atA, first, c.statusAt(c.portOf(restored), tx.Hash()))
+	c.wantOneStatus("A, C, C while it recovers", atA, first, c.statusAt(c.lenientPort(restored), tx.Hash()))
 }
 
 // D chooses a stored creation whose hash is valid public creation code. The private creation then collides.
@@ -362,7 +362,7 @@ func TestStoredCreationThatSucceedsInPublicHasOneCode(t *testing.T) {
 			})
 			c.publish(tx)
 			block := c.commit(c.all()...)
-			port, params := c.portOf(a), fmt.Sprintf(`["%v","0x%x"]`, contract, block)
+			port, params := c.lenientPort(a), fmt.Sprintf(`["%v","0x%x"]`, contract, block)
 			first := port("eth_getCode", params)
 			c.deliver("D", "A")
 			c.untilFree(a)
@@ -384,7 +384,7 @@ func TestUnannouncedCallHasOneReceiptAtAPartyThatLeaves(t *testing.T) {
 	tx := c.stored("D", &moved, write(0, 4))
 	c.publish(tx)
 	c.commit(c.all()...)
-	port := c.portOf(b)
+	port := c.lenientPort(b)
 	first := c.statusAt(port, tx.Hash())
 	c.void(a, b, d)
 	c.untilChange(b, change, ledger.ChangeDone)

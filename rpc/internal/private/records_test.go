@@ -117,3 +117,27 @@ func (n *network) keptChange(change common.Address) []byte {
 	n.keptChanges[change] = true
 	return kept
 }
+
+// holdRecords keeps the nodes' records off the chain from now on. It reports whether they have reached it so far.
+func (n *network) holdRecords() (hasBegun bool) {
+	n.mining.Lock()
+	defer n.mining.Unlock()
+	if hasBegun = n.delayed == nil; hasBegun {
+		n.delayed = new([][]byte)
+	}
+	return hasBegun
+}
+
+// dropHeldRecords lets later records into the chain, and returns those that were held.
+func (n *network) dropHeldRecords() (held [][]byte) {
+	n.mining.Lock()
+	defer n.mining.Unlock()
+	held, n.delayed = *n.delayed, nil
+	return held
+}
+
+func (n *network) lastDelayed() []byte {
+	n.mining.Lock()
+	defer n.mining.Unlock()
+	return (*n.delayed)[len(*n.delayed)-1]
+}

@@ -55,7 +55,7 @@ func TestLostDecisionAfterTheStoredHeadEnds(t *testing.T) {
 			}
 			failing, _ := c.private(a, 0, nil, []byte{0xfe}, "B")
 			c.commit(a, b)
-			if atA, atB := c.statusAt(c.portOf(a), failing), c.statusAt(c.portOf(b), failing); atA != atB {
+			if atA, atB := c.statusAt(c.lenientPort(a), failing), c.statusAt(c.lenientPort(b), failing); atA != atB {
 				t.Errorf("A serves status %q, and B %q; incidents: %v %v", atA, atB, a.Status().Incidents, b.Status().Incidents)
 			}
 		})
@@ -91,7 +91,7 @@ func TestReplacedChainIsNoticedAfterAnUndo(t *testing.T) {
 			c.commit(b)
 			a = startA()
 			block := c.commit(a, b)
-			if atA, atB := c.statusAt(c.portOf(a), failing), c.statusAt(c.portOf(b), failing); atA != atB {
+			if atA, atB := c.statusAt(c.lenientPort(a), failing), c.statusAt(c.lenientPort(b), failing); atA != atB {
 				t.Errorf("A serves status %q, and B %q; incidents: %v", atA, atB, a.Status().Incidents)
 			}
 			if value, err := a.servedStorage(contract, common.Hash{31: 1}, block); err != nil || value != (common.Hash{}) {
@@ -122,11 +122,11 @@ func TestReplacedChainOfTheSameHeightIsNoticed(t *testing.T) {
 		t.Fatal("the scene is wrong")
 	}
 	c.wait(a, height)
-	first := c.statusAt(c.portOf(a), failing)
+	first := c.statusAt(c.lenientPort(a), failing)
 	value, err := a.servedStorage(contract, common.Hash{31: 1}, block)
-	ofB := c.statusAt(c.portOf(b), failing)
+	ofB := c.statusAt(c.lenientPort(b), failing)
 	c.commit(a, b)
-	later := c.statusAt(c.portOf(a), failing)
+	later := c.statusAt(c.lenientPort(a), failing)
 	if first != "" && first != later {
 		t.Errorf("on the new chain, A serves status %s and then %s, and B %s; incidents: %v", first, later, ofB, a.Status().Incidents)
 	}

@@ -46,7 +46,7 @@ func TestNewPartyShowsNoEmptyPast(t *testing.T) {
 		"eth_call":         fmt.Sprintf(`[{"to":"%v","data":"0x%x"},"0x%x"]`, contract, word(0), block),
 	}
 	for method, params := range requests {
-		if answer := c.portOf(c.nodes["C"])(method, params); answer.Get("error.data.reason").Str != "no_history" {
+		if answer := c.lenientPort(c.nodes["C"])(method, params); answer.Get("error.data.reason").Str != "no_history" {
 			t.Fatal("the scene is wrong:", answer.Raw)
 		}
 	}
@@ -55,7 +55,7 @@ func TestNewPartyShowsNoEmptyPast(t *testing.T) {
 	c.giveBack("C", func(t *wire.Transaction) bool { return wire.DecodeProposal(t.Data, nil) == nil })
 	c.until("C has the contract", func() bool { return x.IsPrivate(contract) })
 	for method, params := range requests {
-		atA, atC := c.portOf(a)(method, params).Get("result"), c.portOf(x)(method, params).Get("result")
+		atA, atC := c.lenientPort(a)(method, params).Get("result"), c.lenientPort(x)(method, params).Get("result")
 		if atC.Exists() && atC.Raw != atA.Raw {
 			t.Errorf("%s at block %d is %s at A, and %s at C", method, block, atA.Raw, atC.Raw)
 		}
@@ -77,7 +77,7 @@ func differingLatePayload(t *testing.T) (c *consortium, port Port, tx common.Has
 	}
 	tx = c.set(a, 0, contract, 7, 42, "B")
 	block := c.commit(c.all()...)
-	served = firstTopic(c.portOf(a), tx)
+	served = firstTopic(c.lenientPort(a), tx)
 
 	var name string
 	var damaged tm.Payload
@@ -96,7 +96,7 @@ func differingLatePayload(t *testing.T) (c *consortium, port Port, tx common.Has
 	})
 	a = c.rebuild("A")
 	c.commit(a)
-	port = c.portOf(a)
+	port = c.lenientPort(a)
 	if now := firstTopic(port, tx); served == "" || now != "" || len(a.CurrentHolds()) != 1 {
 		t.Fatal("the scene is wrong:", served, now)
 	}
@@ -146,7 +146,7 @@ func TestGuardComesBeforeALateResult(t *testing.T) {
 		a = c.nodes["A"]
 		c.commit(a)
 		c.commit(a)
-		if now := firstTopic(c.portOf(a), tx); now != "" && now != served {
+		if now := firstTopic(c.lenientPort(a), tx); now != "" && now != served {
 			t.Errorf("the receipt had the topic %s, and has %s; incidents: %v", served, now, a.Status().Incidents)
 		}
 	})

@@ -167,7 +167,7 @@ func TestFormerKeysGroupUndoesNoCreationOfThePresentOne(t *testing.T) {
 	marker := c.relay(c.nodes["A"], signed, adn)
 	c.commit(c.all()...)
 	served := c.receiptText("N", g.Path(), hash)
-	if status := c.statusAt(c.portOf(n), marker); status != "0x1" || served != c.receiptText("A", g.Path(), hash) || len(n.Status().Held) != 1 {
+	if status := c.statusAt(c.lenientPort(n), marker); status != "0x1" || served != c.receiptText("A", g.Path(), hash) || len(n.Status().Held) != 1 {
 		t.Fatal("setup: ", status, served, n.Status().Held)
 	}
 	c.deliverToFormerKey(signed)
@@ -249,7 +249,7 @@ func TestBlocksThatRanWithAnOutdatedKeyRunAgain(t *testing.T) {
 			}
 			failing, _ := c.private(a, 0, nil, []byte{0xfe}, "N")
 			c.commit(c.all()...)
-			if c.statusAt(c.portOf(c.nodes["N"]), failing) == "0x1" {
+			if c.statusAt(c.lenientPort(c.nodes["N"]), failing) == "0x1" {
 				t.Error("N shows the marker's success for a transaction that has failed")
 			}
 		})

@@ -29,7 +29,11 @@ func (n *network) signFor(parties []string, nonce uint64, to *common.Address, da
 }
 
 func (n *network) signWith(id *big.Int, nonce uint64, to *common.Address, data []byte) ([]byte, common.Hash) {
-	tx := types.MustSignNewTx(n.keys[3], types.NewLondonSigner(id), &types.DynamicFeeTx{ChainID: id, Nonce: nonce, To: to, Data: data, Gas: 1e6})
+	return n.signAs(user, id, nonce, to, data)
+}
+
+func (n *network) signAs(account int, id *big.Int, nonce uint64, to *common.Address, data []byte) ([]byte, common.Hash) {
+	tx := types.MustSignNewTx(n.keys[account], types.NewLondonSigner(id), &types.DynamicFeeTx{ChainID: id, Nonce: nonce, To: to, Data: data, Gas: 1e6})
 	raw, _ := tx.MarshalBinary()
 	return raw, tx.Hash()
 }

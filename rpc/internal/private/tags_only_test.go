@@ -1,20 +1,11 @@
 package private
 
 import (
-	"slices"
-
-	"quorumkit.invalid/rpc/internal/private/changes"
-	"quorumkit.invalid/rpc/internal/private/ledger"
-
 	"encoding/json"
-
-	"github.com/ethereum/go-ethereum/core/vm/program"
-
-	"quorumkit.invalid/rpc/internal/private/statedb"
-
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,7 +14,11 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/core/vm/program"
 
+	"quorumkit.invalid/rpc/internal/private/changes"
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -196,7 +191,7 @@ func TestNodeThatJoinsANewNetworkAnswersWhileAMemberIsAway(t *testing.T) {
 	n.setComparison("C", "D", tm.ComparisonFailed)
 	c := n.inNewNetwork("C")
 	n.commit(c)
-	port, unused := n.portOf(c), common.Address{9, 9, 9}
+	port, unused := n.lenientPort(c), common.Address{9, 9, 9}
 	raw, _ := n.sign(3, &unused, write(0, 7)).MarshalBinary()
 	for method, params := range map[string]string{
 		"eth_getLogs":               `[{"fromBlock":"0x1"}]`,
@@ -231,7 +226,7 @@ func TestNodeThatHasLostAGroupWithoutTagsDoesNotGuess(t *testing.T) {
 			c.upgrade(a, b)
 			c.commit(a, b)
 			call := fmt.Sprintf(`[{"to":"%v","data":"0x00"},"latest"]`, contract)
-			if before := c.portOf(b)("eth_call", call); !strings.HasSuffix(before.Get("result").Str, "2a") || c.statusAt(c.portOf(b), failed) != "0x0" {
+			if before := c.lenientPort(b)("eth_call", call); !strings.HasSuffix(before.Get("result").Str, "2a") || c.statusAt(c.lenientPort(b), failed) != "0x0" {
 				t.Fatal("the scene is wrong:", before.Raw)
 			}
 			c.stops["B"]()
@@ -239,7 +234,7 @@ func TestNodeThatHasLostAGroupWithoutTagsDoesNotGuess(t *testing.T) {
 			c.edit("B", func(m *fakeManager) { m.payloads = map[string]*tm.Payload{} })
 			b = c.rebuild("B")
 			c.commit()
-			port := c.portOf(b)
+			port := c.lenientPort(b)
 			if answer := port("eth_call", call); !answer.Get("error").Exists() {
 				t.Error("the call has returned 42, and now returns", answer.Get("result").Raw)
 			}
@@ -276,8 +271,8 @@ func TestTagsOnlyNodeDoesNotGuessDuringARepair(t *testing.T) {
 			c.upgrade(c.all()...)
 			c.awaitTagsOnly(b)
 			call := fmt.Sprintf(`[{"to":"%v","data":"0x00"},"0x%x"]`, contract, block)
-			before := c.portOf(b)("eth_call", call).Get("result").Str
-			if status := c.statusAt(c.portOf(b), failed); status != "0x0" {
+			before := c.lenientPort(b)("eth_call", call).Get("result").Str
+			if status := c.statusAt(c.lenientPort(b), failed); status != "0x0" {
 				t.Fatal("the scene is wrong:", status)
 			}
 			c.stops["B"]()
@@ -286,7 +281,7 @@ func TestTagsOnlyNodeDoesNotGuessDuringARepair(t *testing.T) {
 			})
 			b = c.rebuild("B")
 			c.commit(b)
-			port := c.portOf(b)
+			port := c.lenientPort(b)
 			c.wantOneStatus("B, B during the repair", "0x0", port("eth_getTransactionReceipt", fmt.Sprintf(`["%v"]`, failed)).Get("result.status").Str)
 			if answer := port("eth_call", call); isRemoved && !answer.Get("error").Exists() && answer.Get("result").Str != before {
 				t.Errorf("the call has returned %q, and now returns %s", before, answer.Get("result").Raw)
@@ -303,7 +298,7 @@ func TestFailureWithoutATagLastsThroughARepair(t *testing.T) {
 	a, b := c.nodes["A"], c.nodes["B"]
 	failed, _ := c.private(a, 0, nil, []byte{byte(vm.INVALID)}, "B")
 	c.commit(c.all()...)
-	first := c.statusAt(c.portOf(b), failed)
+	first := c.statusAt(c.lenientPort(b), failed)
 	c.stops["B"]()
 	c.upgrade(a)
 	c.edit("B", func(m *fakeManager) {
@@ -311,7 +306,7 @@ func TestFailureWithoutATagLastsThroughARepair(t *testing.T) {
 	})
 	b = c.rebuild("B")
 	c.commit(b)
-	c.wantOneStatus("the failure, B, B during the repair", "0x0", first, c.statusAt(c.portOf(b), failed))
+	c.wantOneStatus("the failure, B, B during the repair", "0x0", first, c.statusAt(c.lenientPort(b), failed))
 }
 
 // Nobody cheats. A node with a new key takes the place of a departed party in a group that is not final.
@@ -350,7 +345,7 @@ func TestOutsiderCannotSplitAGroupWithANodeThatTakesOnlyTags(t *testing.T) {
 	failed, _ := n.private(a, 0, nil, []byte{byte(vm.ADDRESS), byte(vm.EXTCODESIZE), byte(vm.INVALID)}, "C")
 	n.commit(a, c, d)
 	n.wantReceipt(created, "", a, c)
-	n.wantOneStatus("the failure, A, C", "0x0", n.statusAt(n.portOf(a), failed), n.statusAt(n.portOf(c), failed))
+	n.wantOneStatus("the failure, A, C", "0x0", n.statusAt(n.lenientPort(a), failed), n.statusAt(n.lenientPort(c), failed))
 	_, err := a.deliverNow(t.Context(), &wire.Transaction{Data: box}, "", []string{"C", "D"})
 	n.wantError(err, "upgrade D")
 }
@@ -375,7 +370,7 @@ func TestNodeDeclaresTheEndOfPayloadsWithoutTagsBeforeItComes(t *testing.T) {
 	}
 	failed, _ := n.private(a, 0, nil, []byte{byte(vm.ADDRESS), byte(vm.EXTCODESIZE), byte(vm.INVALID)}, "C")
 	n.commit(a, c)
-	n.wantOneStatus("the failure, A, C", "0x0", n.statusAt(n.portOf(a), failed), n.statusAt(n.portOf(c), failed))
+	n.wantOneStatus("the failure, A, C", "0x0", n.statusAt(n.lenientPort(a), failed), n.statusAt(n.lenientPort(c), failed))
 }
 
 // Nobody cheats. A fills a creation for C before the upgrade, and its application sends it afterwards. A still takes payloads

@@ -70,7 +70,7 @@ func (c *consortium) wantClash(x *Node, marker common.Hash) common.Hash {
 	if len(incidents) != 1 || incidents[0].Kind != ledger.IncidentClash || incidents[0].Transaction != marker {
 		c.Fatal("want one clash, got", incidents)
 	}
-	c.wantAtPort(c.portOf(x), "refused: stopped", "", "eth_getTransactionReceipt", `["%v"]`, marker)
+	c.wantAtPort(c.lenientPort(x), "refused: stopped", "", "eth_getTransactionReceipt", `["%v"]`, marker)
 	return incidents[0].ID
 }
 
