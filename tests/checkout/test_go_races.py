@@ -27,7 +27,7 @@ def parts():
 @pytest.mark.parametrize(("package", "names"), [*parts()])
 def test_package_has_no_data_race(package, names):
     # The processor is the limit here. More tests at once would only bring each of them nearer to its time limits.
-    flags = ["-race", "-short", "-parallel=2", "-count=1", f"-run=^({'|'.join(names)})$"]
+    flags = ["-race", "-short", "-parallel=2", "-count=1", f"-run={go_tests.pattern(names)}"]
     command = [sys.executable, ROOT / "scripts/go.py", "test", *flags, f".{package.removeprefix('rpc')}"]
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     if done.stdout.startswith("go test: skipped"):

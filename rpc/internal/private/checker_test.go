@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,14 +14,17 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
+	"quorumkit.invalid/rpc/internal/private/changes"
 	"quorumkit.invalid/rpc/internal/private/ledger"
 	"quorumkit.invalid/rpc/internal/private/statedb"
 	"quorumkit.invalid/rpc/internal/private/wire"
@@ -45,7 +49,10 @@ type memory struct {
 	upTo    uint64               // the last block whose transactions are in watched
 }
 
-// A fact is a question to a node, or to all parties if the node is "".
+// anyParty stands for the node in a question that all parties must answer alike.
+const anyParty = "a party"
+
+// A fact is a question to a node.
 type fact struct{ node, question string }
 
 type remembered struct {
@@ -123,8 +130,8 @@ func (n *network) watchNode(x *Node) {
 	n.Helper()
 	node := n.memory.nameOf(x)
 	for _, tx := range n.memory.watched {
-		receipt, refusal := n.finalReceipt(x, tx.hash, tx.block)
-		if refusal != nil || receipt == nil && !n.hasAnswered(node, tx.hash) {
+		receipt, refusal := n.receiptThroughGate(x, tx.hash, tx.block)
+		if refusal != nil || (receipt == nil || !isOfFinalGroup(x, receipt)) && !n.hasAnswered(node, tx.hash) {
 			continue
 		}
 		text, _ := json.Marshal(receipt)
@@ -133,7 +140,7 @@ func (n *network) watchNode(x *Node) {
 		}
 		for _, contract := range receipt.Contracts() {
 			if parties, digest, _ := n.servedDigest(x, contract, tx.block); digest != nil {
-				n.remember(node, fmt.Sprintf("%q %x", parties, digest), contract, tx.block)
+				n.remember(node, fmt.Sprintf("%x", digest), contract, tx.block, parties) // a digest covers the parties
 			}
 		}
 	}
@@ -165,16 +172,13 @@ func (n *network) throughGate(x *Node, block uint64, scope ledger.Scope, read fu
 	}
 }
 
-// finalReceipt returns the receipt that a node serves for a transaction of a final group, nil for any other, or the gate's refusal.
-func (n *network) finalReceipt(x *Node, tx common.Hash, block uint64) (receipt *wire.Receipt, refusal error) {
+// receiptThroughGate returns the receipt that a node serves for a transaction, or the gate's refusal.
+func (n *network) receiptThroughGate(x *Node, tx common.Hash, block uint64) (receipt *wire.Receipt, refusal error) {
 	refusal = n.throughGate(x, block, ledger.Scope{Transaction: &tx}, func() (err error) {
 		receipt, err = x.Receipt(tx, block)
 		return err
 	})
-	if refusal != nil || receipt == nil || !isOfFinalGroup(x, receipt) {
-		return nil, refusal
-	}
-	return receipt, nil
+	return receipt, refusal
 }
 
 // servedDigest returns the parties and the digest that a contract has on a node after a block, or the gate's refusal. It returns
@@ -222,7 +226,17 @@ type port struct {
 }
 
 // portOf returns the plain URL of a node.
-func (n *network) portOf(x *Node) port { return n.portWith(x, PortOptions{}) }
+func (n *network) portOf(x *Node) port {
+	if _, isOpen := n.ports[x]; !isOpen {
+		n.ports[x] = n.portWith(x, PortOptions{})
+	}
+	return n.ports[x]
+}
+
+// patientPortOf returns a port whose requests wait at the gate for as long as it takes.
+func (n *network) patientPortOf(x *Node) port {
+	return n.portWith(x, PortOptions{Patience: rpctest.Patience})
+}
 
 func (n *network) portWith(x *Node, options PortOptions) port {
 	return port{n, x, "/", ServeAPI(n.T, x, cmp.Or(options.Geth, geth.NewClient(n.geth)), options), false}
@@ -247,6 +261,9 @@ func (p port) request(ctx context.Context, method, params string) reply {
 	return reply{p, method, params, gjson.ParseBytes(p.tableAt(p.path).Answer(ctx, req, []string{"eth", "debug"}))}
 }
 
+// stillIndexing is geth's error for a moment after a block.
+const stillIndexing = "error: transaction indexing is in progress"
+
 // ask sends a request. Any node may add a block at any time, so it asks again while the node or geth is busy with one.
 func (p port) ask(method, format string, values ...any) (r reply) {
 	p.n.Helper()
@@ -259,7 +276,7 @@ func (p port) ask(method, format string, values ...any) (r reply) {
 			nulls++
 		}
 		isBehind := r.text("") == refused(ledger.ReasonSyncing) || r.text("") == "null" && nulls < 2
-		return (p.isSudden || !isBehind) && !strings.Contains(r.whole.Get("error.message").Str, "transaction indexing is in progress")
+		return (p.isSudden || !isBehind) && r.text("") != stillIndexing
 	})
 	return r.noted()
 }
@@ -267,24 +284,27 @@ func (p port) ask(method, format string, values ...any) (r reply) {
 // begin sends a request to a port with patience, and returns once it waits at the gate or has its answer.
 func (p port) begin(method, format string, values ...any) (end func() reply) {
 	p.n.Helper()
-	before, replies := refusalsOf(p.x).Load(), make(chan reply, 1)
+	before, replies := gateOf(p.x).refusals.Load(), make(chan reply, 1)
 	go func() { replies <- p.request(p.n.Context(), method, fmt.Sprintf(format, values...)) }()
-	p.n.until("the request has reached the gate", func() bool { return refusalsOf(p.x).Load() > before || len(replies) > 0 })
+	p.n.until("the request has reached the gate", func() bool { return gateOf(p.x).refusals.Load() > before || len(replies) > 0 })
 	return func() reply { return (<-replies).noted() }
 }
 
-var refusalCounts sync.Map
+// gateCounts tells a test that a request has reached a node's gate.
+type gateCounts struct{ questions, refusals atomic.Int64 }
 
-func refusalsOf(x *Node) *atomic.Int64 {
-	count, _ := refusalCounts.LoadOrStore(x.Agreement, new(atomic.Int64))
-	return count.(*atomic.Int64)
+var gates sync.Map // by a weak pointer to the node, which can then be freed with its stores
+
+func gateOf(x *Node) *gateCounts {
+	counts, _ := gates.LoadOrStore(weak.Make(x), new(gateCounts))
+	return counts.(*gateCounts)
 }
 
-// Judge takes the place of the embedded method in the tests, and so tells them that a request has reached the gate.
+// Judge exists only in the tests, where it takes the place of the embedded method.
 func (x *Node) Judge(block uint64, scope ledger.Scope) error {
 	err := x.Agreement.Judge(block, scope)
-	if ledger.ReasonOf(err) != "" {
-		refusalsOf(x).Add(1)
+	if gateOf(x).questions.Add(1); ledger.ReasonOf(err) != "" {
+		gateOf(x).refusals.Add(1)
 	}
 	return err
 }
@@ -345,16 +365,18 @@ func matches(wanted, text string) bool {
 	return regexp.MustCompile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(wanted), `\.\.\.`, ".*") + "$").MatchString(text)
 }
 
+var movingBlock = regexp.MustCompile(`latest|pending|safe|finalized`)
+
 var lastingMethods = strings.Fields(`eth_getTransactionReceipt eth_getBlockReceipts eth_getLogs eth_call eth_getStorageAt eth_getCode
 	eth_getTransactionCount debug_traceTransaction`)
 
 // noted gives the memory a result that must last. A URL that names parties is left out, as it follows them to another chain id.
 func (r reply) noted() reply {
 	r.port.n.Helper()
-	isOpenEnded := regexp.MustCompile(`latest|pending|safe|finalized`).MatchString(r.params) ||
+	isOpenEnded := movingBlock.MatchString(r.params) ||
 		r.method == "eth_getLogs" && !strings.Contains(r.params, "toBlock")
 	namesParties := strings.HasPrefix(r.port.path, "/private/") && !strings.HasPrefix(r.port.path, statedb.GroupPrefix)
-	if r.hasResult() && slices.Contains(lastingMethods, r.method) && !isOpenEnded && !namesParties {
+	if r.hasResult() && slices.Contains(lastingMethods, r.method) && !isOpenEnded && !namesParties && !r.port.n.isLife {
 		r.port.n.remember(r.port.n.memory.nameOf(r.port.x), r.result().Raw, r.port.path, r.method, r.params)
 	}
 	return r
@@ -368,4 +390,170 @@ func (p port) receipt(tx common.Hash) reply {
 
 func isOfFinalGroup(x *Node, receipt *wire.Receipt) bool {
 	return x.Ledger.Registry.Standing(receipt.Group).IsFinalAfter(receipt.Block - 1)
+}
+
+// status asks for the state of a transaction that was sent.
+func (p port) status(tx common.Hash) reply {
+	p.n.Helper()
+	return p.ask("quorumkit_transactionStatus", `["%v"]`, tx)
+}
+
+// statusInList is the field of a transaction's status among the receipts of its block.
+func statusInList(tx common.Hash) string { return fmt.Sprintf(`#(transactionHash=="%v").status`, tx) }
+
+func logsOfBlock(block uint64) string {
+	return fmt.Sprintf(`[{"fromBlock":"%#x","toBlock":"%#[1]x"}]`, block)
+}
+
+func (n *network) wantText(got, want string) {
+	n.Helper()
+	if !matches(want, got) {
+		n.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// wantError checks that an error has all these texts.
+func (n *network) wantError(err error, texts ...string) {
+	n.Helper()
+	for _, text := range texts {
+		if err == nil || !strings.Contains(err.Error(), text) {
+			n.Errorf("got error %v, want %q", err, text)
+		}
+	}
+}
+
+// wantReceipt checks that all executors have the same receipt, which failed with this reason or succeeded if that is empty.
+func (n *network) wantReceipt(tx common.Hash, reason string, executors ...*Node) {
+	n.Helper()
+	first := n.receipt(executors[0], tx)
+	if (first.Status == 1) != (reason == "") || !strings.Contains(first.Reason, reason) {
+		n.Errorf("got status %d and reason %q, want reason %q", first.Status, first.Reason, reason)
+	}
+	for _, x := range executors[1:] {
+		if other := n.receipt(x, tx); !reflect.DeepEqual(first, other) {
+			n.Errorf("receipts differ: %+v and %+v", first, other)
+		}
+	}
+}
+
+func (n *network) wantValue(contract common.Address, slot, want uint64, executors ...*Node) {
+	n.Helper()
+	for _, x := range executors {
+		if got := n.value(x, contract, slot); got != common.BytesToHash(word(want)) {
+			n.Errorf("slot %d is %v, want %d", slot, got, want)
+		}
+	}
+}
+
+func (n *network) value(x *Node, contract common.Address, slot uint64) common.Hash {
+	n.Helper()
+	value, err := x.servedStorage(contract, common.BytesToHash(word(slot)), x.Status().Block)
+	if err != nil {
+		n.Error(err)
+	}
+	return value
+}
+
+func (n *network) wantHeld(contract common.Address, executors ...*Node) {
+	n.Helper()
+	for _, x := range executors {
+		if _, err := x.servedStorage(contract, common.Hash{}, x.Block()); ledger.ReasonOf(err) != ledger.ReasonHeld {
+			n.Errorf("got %v, want a hold", err)
+		}
+	}
+}
+
+func (n *network) wantContract(x *Node, address common.Address, state string, parties ...string) {
+	n.Helper()
+	contracts, err := x.Contracts(n.Context(), changes.Page{})
+	i := slices.IndexFunc(contracts, func(c changes.ContractInfo) bool { return c.Address == address })
+	if err != nil || i < 0 || contracts[i].State != state || !slices.Equal(contracts[i].Parties, parties) {
+		n.Errorf("got %+v and %v, want %v to be %s with %v", contracts, err, address, state, parties)
+	}
+}
+
+func (n *network) wantNoIncident(nodes ...*Node) {
+	n.Helper()
+	for _, x := range nodes {
+		for _, incident := range x.Status().Incidents {
+			n.Errorf("%s reports: %s", n.memory.nameOf(x), incident.Text)
+		}
+	}
+}
+
+// agree checks that executors have the same state of a contract, and returns its digest.
+func (n *network) agree(contract common.Address, executors ...*Node) common.Hash {
+	n.Helper()
+	expected := n.digests(executors[0])[contract]
+	for _, x := range executors {
+		if digest := n.digests(x)[contract]; digest != expected || digest == (common.Hash{}) {
+			n.Errorf("the digest is %v instead of %v", digest, expected)
+		}
+	}
+	return expected
+}
+
+// digests returns the digests of all contracts of a node, each added up anew, too.
+func (n *network) digests(x *Node) map[common.Address]common.Hash {
+	n.Helper()
+	found := map[common.Address]common.Hash{}
+	now, done := x.Inspect()
+	defer done()
+	block := now.State.Block
+	for contract := range now.Contracts {
+		value := storedDigest(storedState(x.Store, block), contract)
+		total, err := x.sumOfStoredValues(contract, block)
+		n.must(err)
+		if found[contract] = common.BytesToHash(value); total.Digest(contract) != found[contract] {
+			n.Errorf("the digest of %v is not that of its state", contract)
+		}
+	}
+	return found
+}
+
+// enter passes the gate, which waits only for a node that is syncing.
+func (x *Node) enter(block uint64, scope ledger.Scope) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), x.Ledger.RecoveryWait())
+	defer cancel()
+	x.Await(ctx, func() bool { err = x.Judge(block, scope); return ledger.ReasonOf(err) != ledger.ReasonSyncing })
+	if err == ledger.ErrPublic {
+		return nil
+	}
+	return err
+}
+
+// servedStorage reads a slot through the gate.
+func (x *Node) servedStorage(a common.Address, slot common.Hash, block uint64) (common.Hash, error) {
+	if err := x.enter(block, ledger.Scope{Addresses: []common.Address{a}}); err != nil {
+		return common.Hash{}, err
+	}
+	return x.Storage(a, slot, block)
+}
+
+// servedReceipt reads a receipt through the gate.
+func (x *Node) servedReceipt(tx common.Hash) (*wire.Receipt, error) {
+	var public *types.Receipt
+	var err error
+	// geth indexes a block's transactions a moment after the block, and returns an error until then.
+	if !rpctest.Eventually(func() bool { err = x.Chain.Geth.Call(&public, "eth_getTransactionReceipt", tx); return err == nil }) {
+		return nil, err
+	}
+	if public == nil {
+		return nil, nil
+	}
+	block := public.BlockNumber.Uint64()
+	if err := x.enter(block, ledger.Scope{Transaction: &tx}); err != nil {
+		return nil, err
+	}
+	return x.Receipt(tx, block)
+}
+
+func (n *network) receipt(x *Node, tx common.Hash) *wire.Receipt {
+	n.Helper()
+	receipt, err := x.servedReceipt(tx)
+	if err != nil || receipt == nil {
+		marker, chainErr := n.chain.Client().TransactionReceipt(context.Background(), tx)
+		n.Fatalf("receipt %v, error %v; on the chain: %+v, error %v", receipt, err, marker, chainErr)
+	}
+	return receipt
 }

@@ -172,3 +172,85 @@ func (c *consortium) damagePayloadOf(party string, marker *types.Transaction, da
 	c.commit(x)
 	return x
 }
+
+// sendUnchecked is sendTagged with the node's present secret and the account 1.
+func (n *network) sendUnchecked(x *Node, t wire.Transaction) common.Hash {
+	n.Helper()
+	return n.sendTagged(x, x.Ledger.Registry.Standing(wire.PartiesHash(t.Parties)).Key, 1, t)
+}
+
+// sendWithholding is sendUnchecked for a payload that some parties may not get.
+func (c *consortium) sendWithholding(sender string, t wire.Transaction, withheld ...string) (marker common.Hash) {
+	c.withholding(sender, withheld, func() { marker = c.sendUnchecked(c.nodes[sender], t) })
+	return marker
+}
+
+// withheldWrite has D write to a contract, and keep the payload to itself.
+func (c *consortium) withheldWrite(contract common.Address) (marker common.Hash) {
+	parties, _ := c.nodes["D"].Contract(contract)
+	c.withholding("D", honestParties, func() { marker = c.set(c.nodes["D"], 0, contract, 0, 80, parties...) })
+	return marker
+}
+
+// holdByMarker has D send a tagged marker without a payload.
+func (c *consortium) holdByMarker(parties []string) common.Hash {
+	return c.publishTagged(c.nodes["D"].Ledger.Registry.Standing(wire.PartiesHash(parties)).Key, 1, make([]byte, tm.HashBytes))
+}
+
+// signedBy publishes a record with some signatures.
+func (n *network) signedBy(m *wire.Motion, signers ...string) {
+	n.Helper()
+	_, err := n.publishRecord(recordOf(m, signers...))
+	n.must(err)
+}
+
+// rewrapped returns a record that D has read as a party, with its own signature added and some others left out. It forges none.
+func (n *network) rewrapped(data []byte, added []string, dropped ...string) []byte {
+	var record tm.Record
+	if err := json.Unmarshal(data, &record); err != nil {
+		n.Fatal("the scene is wrong:", err)
+	}
+	record.Signers = wire.Without(wire.Union(record.Signers, added), dropped...)
+	text, _ := json.Marshal(record)
+	return text
+}
+
+// removal returns a change that says that some parties are absent and leave. It needs none of their signatures.
+func removal(x *Node, parties, absent, after []string, attachment []byte) *wire.Motion {
+	id := crypto.Keccak256Hash(attachment)
+	m := x.NewMotion(wire.Decision{Kind: wire.ApplyVote, Block: x.Block(), Proposal: common.Address(id[:]), Change: id, Attachment: attachment}, parties, absent)
+	m.SetFlag(wire.FlagBefore, parties)
+	m.SetFlag(wire.FlagAfter, after)
+	return m
+}
+
+// inventState has a cheat send some parties an invented state for a change without tags.
+func (c *consortium) inventState(cheat string, h statedb.Handover, nonces []statedb.AccountNonce, recipients ...string) {
+	part, invented := statedb.StatePart{Contract: h.Contracts[0], Nonce: 1, Code: inventedCode, Nonces: nonces}, emptyState()
+	invented.AddPart(&part, wire.PartiesHash(h.After()))
+	stated := statedb.Statement{Block: h.Block, Digest: (&statedb.Takeover{Handover: h}).DigestOf(invented), Parts: 1}
+	if len(nonces) > 0 { // the digest of an extension is that of its contract alone
+		contract := statedb.Takeover{Handover: statedb.Handover{Proposal: &wire.Proposal{Contracts: h.Contracts, IsExtension: true}}}
+		text, _ := rlp.EncodeToBytes(nonces)
+		text, _ = rlp.EncodeToBytes([]common.Hash{contract.DigestOf(invented), crypto.Keccak256Hash(text)})
+		stated.Digest = crypto.Keccak256Hash(text)
+	}
+	var parts any = []*statedb.StatePart{&part}
+	if h.IsExtension {
+		parts = &part
+	}
+	for number, content := range []any{stated, parts} {
+		text, _ := rlp.EncodeToBytes(content)
+		if err := c.managerOf(cheat).SendLabelled(c.Context(), text, cheat, recipients, h.Label(uint64(number))); err != nil {
+			c.Fatal("setup: ", err)
+		}
+	}
+}
+
+// damageWrite changes the data of a transaction in a node's store, and has the node run its blocks again.
+func (c *consortium) damageWrite(party string, tx common.Hash, data []byte) *Node {
+	c.publicReceipt(tx)
+	marker, _, err := c.chain.Client().TransactionByHash(c.Context(), tx)
+	c.must(err)
+	return c.damagePayloadOf(party, marker, func(t *wire.Transaction) { t.Data = data })
+}

@@ -1,7 +1,6 @@
 package private
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha512"
@@ -43,7 +42,7 @@ type fakeManager struct {
 	forge       func([]byte) []byte // changes what this one hands over
 	asked       int
 	verified    int               // records
-	version     int               // payload version that the others see; 0 for version 3
+	version     int               // payload version that the others see
 	declared    int               // by the executor; the others see that instead of the latest version
 	hasLeft     bool              // the party is no member any more
 	comparisons map[string]string // progress of the comparison with each party; done by default
@@ -57,12 +56,10 @@ type fakeManager struct {
 }
 
 func (n *network) manager(party string) *fakeManager {
-	m := &fakeManager{network: n, party: party, socket: rpctest.SocketPath(n.T, "tm.ipc"), payloads: map[string]*tm.Payload{}}
+	m := &fakeManager{network: n, party: party, version: n.format, socket: rpctest.SocketPath(n.T, "tm.ipc"), payloads: map[string]*tm.Payload{}}
 	m.news.L = n
 	listener, err := net.Listen("unix", m.socket)
-	if err != nil {
-		n.Fatal(err)
-	}
+	n.must(err)
 	routes := http.NewServeMux()
 	route := func(path string, answer func(*http.Request) (any, error)) {
 		routes.HandleFunc(path, func(to http.ResponseWriter, request *http.Request) {
@@ -116,7 +113,7 @@ func (m *fakeManager) parties(request *http.Request) (any, error) {
 	var members []tm.Member
 	for _, party := range slices.Sorted(maps.Keys(m.network.managers)) {
 		other := m.network.managers[party]
-		version := cmp.Or(other.version, wire.Version3)
+		version := other.version
 		if version == wire.LatestVersion {
 			version = max(version, other.declared)
 		}

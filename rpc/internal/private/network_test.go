@@ -7,8 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"math/big"
-	"reflect"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -59,8 +57,10 @@ type network struct {
 
 	recoveryWait   atomic.Int64  // of all nodes, as a time.Duration
 	comparisonWait time.Duration // of the nodes that start later; they never stop waiting by default
-	hasOldMember   bool          // see old_member_test.go
+	hasOldMember   bool          // see life_cheats_old_member_test.go
 
+	format         int // the payload version that the members declare at first
+	ports          map[*Node]port
 	memory         memory
 	isLife         bool // the test gives the memory its answers itself
 	expectsChanges bool // of answers
@@ -73,19 +73,16 @@ type network struct {
 // allAmsterdam runs the tests under the rules of Amsterdam: go test ./internal/private -amsterdam
 var allAmsterdam = flag.Bool("amsterdam", false, "start every chain with the Amsterdam fork")
 
-// newNetwork returns a network whose parties declare version 3, and so use no tags; see upgrade.
+// newNetwork returns a network with today's payload format.
 func newNetwork(t *testing.T, parties ...string) *network {
-	if *allAmsterdam {
-		return newForkingNetwork(t, new(uint64), parties...)
-	}
-	return newForkingNetwork(t, nil, parties...)
+	return newNetworkOfVersion(t, wire.LatestVersion, parties...)
 }
 
 // newForkingNetwork returns a network with Amsterdam from that time on, or never.
-func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *network {
+func newForkingNetwork(t *testing.T, amsterdam *uint64, format int, parties ...string) *network {
 	config := *params.AllDevChainProtocolChanges
 	config.AmsterdamTime, config.BogotaTime = amsterdam, nil
-	n := &network{T: t, geth: rpctest.SocketPath(t, "geth.ipc"), config: &config,
+	n := &network{T: t, geth: rpctest.SocketPath(t, "geth.ipc"), config: &config, format: format, ports: map[*Node]port{},
 		nonces: map[common.Address]uint64{}, managers: map[string]*fakeManager{},
 		firstRecords: map[string]*types.Header{}, keptChanges: map[common.Address]bool{}}
 	n.memory = memory{answers: map[fact]remembered{}, names: map[*Node]string{}}
@@ -129,119 +126,15 @@ func (n *network) upgrade(executors ...*Node) *network {
 	return n
 }
 
-// deliverNow delivers a transaction that has its nonce, and returns the data of its marker.
-func (x *Node) deliverNow(ctx context.Context, t *wire.Transaction, from string, to []string) ([]byte, error) {
-	t.HasNonce = true
-	markerFor, err := x.Prepare(ctx, t, from, to)
-	if err != nil {
-		return nil, err
-	}
-	return markerFor(ctx, t.Nonce)
-}
-
-// enter passes the gate, which waits only for a node that is syncing.
-func (x *Node) enter(block uint64, scope ledger.Scope) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), x.Ledger.RecoveryWait())
-	defer cancel()
-	x.Await(ctx, func() bool { err = x.Judge(block, scope); return ledger.ReasonOf(err) != ledger.ReasonSyncing })
-	if err == ledger.ErrPublic {
-		return nil
-	}
-	return err
-}
-
-// servedStorage reads a slot through the gate.
-func (x *Node) servedStorage(a common.Address, slot common.Hash, block uint64) (common.Hash, error) {
-	if err := x.enter(block, ledger.Scope{Addresses: []common.Address{a}}); err != nil {
-		return common.Hash{}, err
-	}
-	return x.Storage(a, slot, block)
-}
-
-// servedReceipt reads a receipt through the gate.
-func (x *Node) servedReceipt(tx common.Hash) (*wire.Receipt, error) {
-	var public *types.Receipt
-	var err error
-	// geth indexes a block's transactions a moment after the block, and returns an error until then.
-	if !rpctest.Eventually(func() bool { err = x.Chain.Geth.Call(&public, "eth_getTransactionReceipt", tx); return err == nil }) {
-		return nil, err
-	}
-	if public == nil {
-		return nil, nil
-	}
-	block := public.BlockNumber.Uint64()
-	if err := x.enter(block, ledger.Scope{Transaction: &tx}); err != nil {
-		return nil, err
-	}
-	return x.Receipt(tx, block)
-}
-
-// contractOfAAndB starts the parties A, B and C, and has A create a contract with B. C runs the given payload version.
+// contractOfAAndB starts the parties A, B and C, and has A create a contract with B. C declares a payload version. If that is an old one, A and B declare version 3.
 func contractOfAAndB(t *testing.T, versionOfC int) (n *network, a, b, c *Node, contract common.Address) {
 	t.Helper()
-	n = newNetwork(t, "A", "B", "C")
+	n = newNetworkOfVersion(t, max(versionOfC, wire.Version3), "A", "B", "C")
 	n.managers["C"].version = versionOfC
 	a, b, c = n.running("A"), n.running("B"), n.running("C")
 	_, contract = n.private(a, 0, nil, box, "B")
 	n.commit(a, b, c)
 	return n, a, b, c, contract
-}
-
-func (n *network) account(i int) common.Address { return crypto.PubkeyToAddress(n.keys[i].PublicKey) }
-
-// sign signs a public transaction with the account's next nonce.
-func (n *network) sign(i int, to *common.Address, data []byte) *types.Transaction {
-	from, gas := n.account(i), uint64(1_000_000)
-	if *allAmsterdam {
-		gas *= 3
-	}
-	tx := types.MustSignNewTx(n.keys[i], types.LatestSigner(n.config), &types.DynamicFeeTx{
-		ChainID: n.config.ChainID, Nonce: n.nonces[from], To: to, Data: data, Gas: gas,
-		GasFeeCap: big.NewInt(1e11), GasTipCap: big.NewInt(1e9),
-	})
-	n.nonces[from]++
-	return tx
-}
-
-func (n *network) publish(tx *types.Transaction) {
-	n.Helper()
-	if err := n.chain.Client().SendTransaction(context.Background(), tx); err != nil {
-		n.Fatal(err)
-	}
-}
-
-func (n *network) public(i int, to *common.Address, data []byte) *types.Transaction {
-	n.Helper()
-	tx := n.sign(i, to, data)
-	n.publish(tx)
-	return tx
-}
-
-// private delivers a transaction at a node and publishes its marker.
-func (n *network) private(x *Node, i int, to *common.Address, data []byte, parties ...string) (common.Hash, common.Address) {
-	n.Helper()
-	t := &wire.Transaction{From: n.account(i), Nonce: n.nonces[n.account(i)], To: to, Data: data, Gas: 5_000_000}
-	hash, err := x.deliverNow(context.Background(), t, "", parties)
-	if err != nil {
-		n.Fatal(err)
-	}
-	return n.public(i, &wire.MarkerAddress, hash).Hash(), crypto.CreateAddress(t.From, t.Nonce)
-}
-
-// force sends a transaction of the given version without the sender's checks.
-func (n *network) force(x *Node, i int, t wire.Transaction) (common.Hash, common.Address) {
-	n.Helper()
-	t.From, t.Nonce, t.Gas, t.Version = n.account(i), n.nonces[n.account(i)], 5_000_000, cmp.Or(t.Version, wire.Version3)
-	identity, err := x.Manager.Identity(n.Context())
-	if err != nil {
-		n.Fatal(err)
-	}
-	text, _ := t.Encode()
-	hash, err := x.Manager.Send(n.Context(), text, identity.Keys[0], wire.Without(t.Parties, identity.Keys[0]), false)
-	if err != nil {
-		n.Fatal(err)
-	}
-	return n.public(i, &wire.MarkerAddress, hash).Hash(), crypto.CreateAddress(t.From, t.Nonce)
 }
 
 // edit changes a party's transaction manager, and has the executors notice it.
@@ -258,46 +151,16 @@ func (n *network) edit(party string, change func(*fakeManager), executors ...*No
 	}
 }
 
-// wantError checks that an error has all these texts.
-func (n *network) wantError(err error, texts ...string) {
-	n.Helper()
-	for _, text := range texts {
-		if err == nil || !strings.Contains(err.Error(), text) {
-			n.Errorf("got error %v, want %q", err, text)
-		}
-	}
-}
-
-// wantReceipt checks that all executors have the same receipt, which failed with this reason or succeeded if that is empty.
-func (n *network) wantReceipt(tx common.Hash, reason string, executors ...*Node) {
-	n.Helper()
-	first := n.receipt(executors[0], tx)
-	if (first.Status == 1) != (reason == "") || !strings.Contains(first.Reason, reason) {
-		n.Errorf("got status %d and reason %q, want reason %q", first.Status, first.Reason, reason)
-	}
-	for _, x := range executors[1:] {
-		if other := n.receipt(x, tx); !reflect.DeepEqual(first, other) {
-			n.Errorf("receipts differ: %+v and %+v", first, other)
-		}
-	}
-}
-
-func (n *network) wantValue(contract common.Address, slot, want uint64, executors ...*Node) {
-	n.Helper()
-	for _, x := range executors {
-		if got := n.value(x, contract, slot); got != common.BytesToHash(word(want)) {
-			n.Errorf("slot %d is %v, want %d", slot, got, want)
-		}
-	}
-}
-
 // node opens the executor of a party.
 func (n *network) node(party, store string) *Node {
 	n.Helper()
-	x, err := Open(ledger.Settings{Geth: n.geth, Manager: n.managers[party].socket, Store: store, Publish: n.publishOnce})
-	if err != nil {
-		n.Fatal(err)
-	}
+	return n.nodeAt(n.geth, party, store)
+}
+
+func (n *network) nodeAt(gethSocket, party, store string) *Node {
+	n.Helper()
+	x, err := Open(ledger.Settings{Geth: gethSocket, Manager: n.managers[party].socket, Store: store, Publish: n.publishOnce})
+	n.must(err)
 	x.Ledger.RecoveryWait = func() time.Duration { return time.Duration(n.recoveryWait.Load()) }
 	x.Ledger.ComparisonWait = cmp.Or(n.comparisonWait, time.Hour)
 	name := party
@@ -347,9 +210,7 @@ func (n *network) commit(executors ...*Node) uint64 {
 	n.chain.Commit()
 	block, err := n.chain.Client().BlockNumber(context.Background()) // before a record can add the next one
 	n.mining.Unlock()
-	if err != nil {
-		n.Fatal(err)
-	}
+	n.must(err)
 	for _, x := range executors {
 		n.wait(x, block)
 	}
@@ -362,9 +223,7 @@ func (n *network) commit(executors ...*Node) uint64 {
 func (n *network) blockAt(number uint64) *types.Block {
 	n.Helper()
 	block, err := n.chain.Client().BlockByNumber(n.Context(), new(big.Int).SetUint64(number))
-	if err != nil {
-		n.Fatal(err)
-	}
+	n.must(err)
 	return block
 }
 
@@ -384,31 +243,12 @@ func (n *network) wait(x *Node, block uint64) {
 	}
 }
 
-func (n *network) receipt(x *Node, tx common.Hash) *wire.Receipt {
-	n.Helper()
-	receipt, err := x.servedReceipt(tx)
-	if err != nil || receipt == nil {
-		marker, chainErr := n.chain.Client().TransactionReceipt(context.Background(), tx)
-		n.Fatalf("receipt %v, error %v; on the chain: %+v, error %v", receipt, err, marker, chainErr)
-	}
-	return receipt
-}
-
 // until waits for a condition that becomes true soon.
 func (n *network) until(what string, isSo func() bool) {
 	n.Helper()
 	if !rpctest.Eventually(isSo) {
 		n.Fatal("not in time: " + what)
 	}
-}
-
-// newNetworkOfVersion returns a network whose members all declare a payload version.
-func newNetworkOfVersion(t *testing.T, version int, parties ...string) *network {
-	n := newNetwork(t, parties...)
-	for _, m := range n.managers {
-		m.version = version
-	}
-	return n
 }
 
 func (n *network) must(err error) {
@@ -432,3 +272,134 @@ func (n *network) payloadCount() int {
 	defer n.Unlock()
 	return len(n.numbers)
 }
+
+// newOldNetwork returns a network whose members declare version 3, and so use no tags until they upgrade.
+func newOldNetwork(t *testing.T, parties ...string) *network {
+	return newNetworkOfVersion(t, wire.Version3, parties...)
+}
+
+func newNetworkOfVersion(t *testing.T, version int, parties ...string) *network {
+	if *allAmsterdam {
+		return newForkingNetwork(t, new(uint64), version, parties...)
+	}
+	return newForkingNetwork(t, nil, version, parties...)
+}
+
+// inBothFormats runs a test with today's payloads, and with those of the last release without tags.
+func inBothFormats(t *testing.T, test func(t *testing.T, version int)) {
+	inVersions(t, test, wire.LatestVersion, wire.Version3)
+}
+
+func inVersions(t *testing.T, test func(t *testing.T, version int), all ...int) {
+	t.Parallel()
+	for _, version := range all {
+		t.Run(fmt.Sprint("version=", version), func(t *testing.T) {
+			t.Parallel()
+			test(t, version)
+		})
+	}
+}
+
+// withholding runs a function while a party's payloads do not reach some others.
+func (n *network) withholding(party string, from []string, do func()) {
+	n.edit(party, func(m *fakeManager) { m.withheld = from })
+	defer n.edit(party, func(m *fakeManager) { m.withheld = nil })
+	do()
+}
+
+// deliver gives a party the payloads that another one has withheld.
+func (n *network) deliver(from, to string) {
+	n.Lock()
+	defer n.Unlock()
+	n.managers[from].offerTo(n.managers[to])
+}
+
+// setComparison sets the progress that a party's transaction manager reports for its comparison with another party.
+func (n *network) setComparison(party, other, progress string) {
+	n.Lock()
+	defer n.Unlock()
+	n.managers[party].comparisons = map[string]string{other: progress}
+}
+
+func (n *network) untilFinal(executors ...*Node) {
+	n.Helper()
+	for _, x := range executors {
+		n.until("all groups are final", func() bool { return len(x.NotFinal()) == 0 })
+	}
+	n.commit(executors...)
+}
+
+func (n *network) awaitTagsOnly(executors ...*Node) {
+	for _, x := range executors {
+		n.until("the node takes only tagged payloads", func() bool { return x.Journal.IsTagsOnly.Load() || n.commit(x) == 0 })
+	}
+}
+
+func (n *network) untilFree(executors ...*Node) {
+	n.Helper()
+	n.commit(executors...)
+	defer func() {
+		if n.Failed() {
+			for _, x := range executors {
+				n.Logf("status of %v: %+v", x.Manager.LastIdentity().Keys, x.Status())
+			}
+		}
+	}()
+	for _, x := range executors {
+		n.until("no group is held", func() bool { return len(x.CurrentHolds()) == 0 && n.isComplete(x) })
+	}
+}
+
+// isComplete tells whether a node has read all that arrived, has run all blocks, and agrees with the others.
+func (n *network) isComplete(x *Node) bool {
+	cursor, err := x.Store.Cursor() // before the status: an arrival can undo blocks
+	status := x.Status()
+	if err != nil || cursor == nil || status.Block != status.Head || len(n.stoppedContracts(x, status)) > 0 {
+		return false
+	}
+	keys := x.Manager.LastIdentity().Keys
+	n.Lock()
+	defer n.Unlock()
+	return len(keys) > 0 && int(*cursor) == len(n.managers[keys[0]].arrivals)
+}
+
+// inNewNetwork starts a node with empty stores in a network that earlier releases cannot follow.
+func (n *network) inNewNetwork(party string) *Node {
+	x := n.node(party, n.TempDir())
+	x.ExcludesEarlier = func() bool { return true }
+	n.start(x)
+	return x
+}
+
+func (n *network) nodes(parties ...string) map[string]*Node {
+	nodes := map[string]*Node{}
+	for _, party := range parties {
+		nodes[party] = n.running(party)
+	}
+	return nodes
+}
+
+func (n *network) endIfFailed() {
+	if n.Failed() {
+		n.FailNow()
+	}
+}
+
+// publicReceipt returns the receipt that the chain has for a transaction.
+func (n *network) publicReceipt(tx common.Hash) (receipt *types.Receipt) {
+	n.Helper()
+	n.until("the chain has the transaction", func() bool {
+		receipt, _ = n.chain.Client().TransactionReceipt(n.Context(), tx)
+		return receipt != nil
+	})
+	return receipt
+}
+
+// nextCreation returns the address of the next contract that an account creates.
+func (n *network) nextCreation(i int) common.Address {
+	return crypto.CreateAddress(n.account(i), n.nonces[n.account(i)])
+}
+
+func hasLeft(m *fakeManager) { m.hasLeft = true }
+
+func isAllowed(m *fakeManager) { m.hasLeft = false }

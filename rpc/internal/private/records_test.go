@@ -70,14 +70,9 @@ func (n *network) mineRecord(data []byte) (common.Hash, error) {
 
 // delaying keeps the records that are sent during a function from the chain, until the returned one is called.
 func (n *network) delaying(do func()) (land func()) {
-	var records [][]byte
-	n.mining.Lock()
-	n.delayed = &records
-	n.mining.Unlock()
+	n.holdRecords()
 	do()
-	n.mining.Lock()
-	defer n.mining.Unlock()
-	n.delayed = nil
+	records := n.dropHeldRecords()
 	return func() {
 		for _, record := range records {
 			n.publishRecord(record)

@@ -100,7 +100,7 @@ func (s *script) proposeChange(a *args) {
 		p := s.proposal(a, proposer)
 		p.IsTagged = cmp.Or(version, "today") == "today"
 		a.words = append(a.words, "version="+cmp.Or(version, "today"))
-		s.send(a, proposer, name, wire.Transaction{Data: p.Encode(), Parties: p.Parties()})
+		s.send(a, proposer, name, wire.Transaction{Data: p.Encode(), Parties: p.Audience()})
 		return
 	}
 	x := s.running(proposer)
@@ -125,18 +125,19 @@ func (s *script) voteOnChange(a *args, approves bool) {
 	}
 }
 
-// approvedByAll has a party propose a change, and all voters approve it.
-func (s *script) approvedByAll(a *args, proposer, name string) (change *thing, voters []string) {
+// proposeHonestly has a node plan a change and send its proposal.
+func (s *script) proposeHonestly(a *args, proposer, name string) (change *thing, voters []string) {
 	change, x := s.name(name), s.running(proposer)
 	plan, err := x.PlanChange(s.Context(), s.request(a, x))
 	s.accepted(err)
 	_, change.address = s.private(x, 0, nil, plan.Data)
-	s.approveAll(s.nodes, proposer, change.address)
 	return change, plan.Voters
 }
 
 func (s *script) changeParties(a *args) {
-	change, voters := s.approvedByAll(a, a.next(), a.option("as"))
+	proposer := a.next()
+	change, voters := s.proposeHonestly(a, proposer, a.option("as"))
+	s.approveAll(s.nodes, proposer, change.address)
 	for _, voter := range voters {
 		s.untilChange(s.running(voter), change.address, ledger.ChangeDone)
 	}
@@ -145,8 +146,10 @@ func (s *script) changeParties(a *args) {
 
 // keepChange has all voters approve a change, and keeps its signed record off the chain.
 func (s *script) keepChange(a *args) {
+	proposer := a.next()
+	change, _ := s.proposeHonestly(a, proposer, a.next())
 	s.whileRecordsAreHeld(func() {
-		change, _ := s.approvedByAll(a, a.next(), a.next())
+		s.approveAll(s.nodes, proposer, change.address)
 		change.record, change.arrived[1] = s.keptChange(change.address), s.payloadCount()
 	})
 }

@@ -36,9 +36,6 @@ type thing struct {
 	filter string
 }
 
-// user is the account that signs transactions for the groups' chain ids.
-const user = 3
-
 func init() {
 	maps.Copy(actions, map[string]func(*script, *args){
 		"address": func(s *script, a *args) {

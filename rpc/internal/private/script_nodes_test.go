@@ -106,9 +106,9 @@ func (s *script) startNetwork(a *args) {
 		m.name = party
 	}
 	for _, party := range a.list("old") {
-		n.managers[party].version, version = wire.Version3, wire.Version3
+		n.managers[party].version, n.format = wire.Version3, wire.Version3
 	}
-	if s.consortium = newConsortium(n, 0); version == wire.LatestVersion {
+	if s.consortium = newConsortium(n, 0); n.format == wire.LatestVersion {
 		s.awaitTagsOnly(s.all()...)
 	}
 }
@@ -124,7 +124,7 @@ func (s *script) blockUnless(a *args) {
 }
 
 func (s *script) stop(party string) {
-	s.lastNodes[party] = s.running(party)
+	s.lastNodes[party] = s.lastNode(party)
 	s.takeAway(party)
 }
 
@@ -207,7 +207,13 @@ func (s *script) rotateKey(a *args) {
 		store = s.TempDir()
 	}
 	s.startWith(key, store)
-	s.until("the key is retired", func() bool { s.commit(s.all()...); return s.nodes[key].Ledger.Registry.AreRetired(former) })
+	x, opened := s.nodes[key], a.list("open")
+	s.until("the key is retired", func() bool {
+		if s.commit(s.all()...); opened != nil { // a node without a final group retires its keys only when it opens one
+			x.Open(s.Context(), opened, common.Address{})
+		}
+		return s.format != wire.LatestVersion && opened == nil || x.Ledger.Registry.AreRetired(former)
+	})
 }
 
 // join starts a node with a new key and empty stores, under the name of an earlier one.
@@ -216,6 +222,7 @@ func (s *script) join(a *args) {
 	m := s.manager(key)
 	s.edit(a.option("as"), func(old *fakeManager) { m.name, m.version, s.managers[key] = old.name, old.version, m }, s.all()...)
 	s.everHad[key] = map[string]*tm.Payload{}
+	s.memory.forget(m.name)
 	s.resume(key, s.TempDir())
 }
 
@@ -244,7 +251,7 @@ func (s *script) finalize(a *args) {
 	parties := a.nextList()
 	s.editAll(parties, func(m *fakeManager) { m.version = wire.LatestVersion })
 	s.until("the group is final", func() bool {
-		return s.running(parties[0]).Ledger.Registry.Standing(wire.PartiesHash(parties)).IsFinal()
+		return s.running(parties[0]).Ledger.Registry.Standing(wire.PartiesHash(wire.Union(parties))).IsFinal()
 	})
 	s.commit(s.all()...)
 }

@@ -136,10 +136,7 @@ func atPort(prepare func(*script, *args, *portQuestion)) func(*script, *args) st
 }
 
 func (s *script) askPort(x *Node, q *portQuestion, isSudden bool) reply {
-	if _, isOpen := s.ports[x]; !isOpen {
-		s.ports[x] = s.portOf(x)
-	}
-	p := s.ports[x].at(q.path)
+	p := s.portOf(x).at(q.path)
 	if isSudden {
 		p = p.atOnce()
 	}
@@ -381,7 +378,7 @@ func (s *script) incidentsOf(_ *args, x *Node) (_, _ string) {
 		s.unchecked[x.Manager.LastIdentity().Keys[0]] = true
 	}
 	slices.Sort(all)
-	return commas(all), ""
+	return commas(slices.Compact(all)), ""
 }
 
 // fieldOf prints a part of a value's JSON, which a path of gjson selects.

@@ -16,6 +16,8 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"quorumkit.invalid/rpc/internal/private/ledger"
+	"quorumkit.invalid/rpc/internal/private/wire"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
@@ -90,24 +92,26 @@ type script struct {
 	variables      map[string]string
 	things         map[string]*thing
 	lastNodes      map[string]*Node // by key, also the stopped ones
-	ports          map[*Node]port
-	asked          []*portQuestion // for the command `again`
-	unchecked      map[string]bool // the nodes that may end with incidents: cheats, and those whose incidents the script has shown
+	asked          []*portQuestion  // for the command `again`
+	unchecked      map[string]bool  // the nodes that may end with incidents: cheats, and those whose incidents the script has shown
 	castVotes      uint64
 	earlierRewinds map[*Node]int
 }
 
 func runScript(t *testing.T, path string, settings []string) {
 	s := &script{
-		t: t, variables: map[string]string{}, things: map[string]*thing{}, lastNodes: map[string]*Node{}, ports: map[*Node]port{},
+		t: t, variables: map[string]string{}, things: map[string]*thing{}, lastNodes: map[string]*Node{},
 		unchecked: map[string]bool{}, earlierRewinds: map[*Node]int{},
 	}
 	s.define(settings)
 	datadriven.RunTest(t, path, s.runBlock)
 	s.watch(s.all(), s.head())
 	for party, x := range s.nodes {
-		if !s.unchecked[party] {
-			s.wantNoIncident(x)
+		for _, incident := range x.Status().Incidents {
+			isOfLatePayload := s.format != wire.LatestVersion && incident.Kind == ledger.IncidentRewritten
+			if !s.unchecked[party] && !isOfLatePayload {
+				t.Errorf("%s reports: %s", party, incident.Text)
+			}
 		}
 	}
 }
@@ -152,8 +156,8 @@ func (s *script) runLines(file string, start int, lines []string) (output []stri
 					s.t.Fatalf("%s:%d: %s", file, start+i, line)
 				}
 			}()
-			if command, _, _ := strings.Cut(line, "# "); strings.TrimSpace(command) != "" && command != "#" {
-				if text := s.run(strings.Fields(s.expand(command))); text != "" {
+			if line != "" && !strings.HasPrefix(line, "#") {
+				if text := s.run(strings.Fields(s.expand(line))); text != "" {
 					output = append(output, strings.Split(text, "\n")...)
 				}
 			}

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
 
@@ -67,65 +66,6 @@ func init() {
 	})
 }
 
-// programs has the code that scripts can deploy or run. Some take addresses, as in "sum:prices:deal".
-var programs = map[string]func(p *program.Program, at []common.Address) *program.Program{
-	"box":     fixed(boxCode...),
-	"logger":  fixed(vm.CALLDATASIZE, vm.PUSH0, vm.LOG0),
-	"revert":  fixed(vm.PUSH0, vm.PUSH0, vm.REVERT),
-	"invalid": fixed(vm.INVALID),
-	"counter": fixed(vm.PUSH0, vm.SLOAD, vm.PUSH1, 1, vm.ADD, vm.PUSH0, vm.SSTORE),
-	"breeder": fixed(vm.PUSH0, vm.PUSH0, vm.PUSH0, vm.CREATE, vm.PUSH1, 10, vm.JUMPI, vm.PUSH0, vm.PUSH0, vm.REVERT, vm.JUMPDEST),
-	"factory": func(p *program.Program, _ []common.Address) *program.Program { return p.Create2(box, 7) },
-
-	"answer":      returning(fixed(vm.PUSH1, 42)),
-	"chain-id":    returning(fixed(vm.CHAINID)),
-	"size":        returning(fixed(vm.PUSH0, vm.CALLDATALOAD, vm.EXTCODESIZE)),
-	"caller-size": returning(fixed(vm.CALLER, vm.EXTCODESIZE)),
-	"size-of":     returning(sizeOf),
-	"calling": returning(func(p *program.Program, at []common.Address) *program.Program {
-		return p.Call(nil, at[0], 0, 0, 0, 0, 0)
-	}),
-	"slot-of": func(p *program.Program, at []common.Address) *program.Program {
-		return p.StaticCall(nil, at[0], 0, 32, 0, 32).Return(0, 32)
-	},
-	"log-size":       fixed(vm.PUSH0, vm.CALLDATALOAD, vm.EXTCODESIZE, vm.PUSH0, vm.LOG0),
-	"store-chain-id": storing(fixed(vm.CHAINID)),
-	"store-size":     storing(sizeOf),
-	"silent":         fixed(vm.PUSH1, 32, vm.CALLDATALOAD, vm.PUSH0, vm.SSTORE),
-	"by-chain-id": func(p *program.Program, at []common.Address) *program.Program {
-		p.StaticCall(nil, at[0], 0, 0, 64, 32).Push(80).Push(32).Op(vm.MSTORE).Push(0).Push(0).Push(64).Push(0).Push(0)
-		// The recipient is third + (second - third) * (CHAINID == the first one's answer).
-		return p.Push(64).Op(vm.MLOAD, vm.CHAINID, vm.EQ).Push(at[2]).Push(at[1]).Op(vm.SUB, vm.MUL).Push(at[2]).Op(vm.ADD, vm.GAS, vm.CALL)
-	},
-	"sum": func(p *program.Program, at []common.Address) *program.Program {
-		return p.Append(summing(at[0], at[1], 1))
-	},
-}
-
-type programMaker = func(*program.Program, []common.Address) *program.Program
-
-func fixed(code ...vm.OpCode) programMaker {
-	return func(p *program.Program, _ []common.Address) *program.Program { return p.Op(code...) }
-}
-
-func sizeOf(p *program.Program, at []common.Address) *program.Program {
-	return p.Push(at[0]).Op(vm.EXTCODESIZE)
-}
-
-// returning returns the value that some code leaves on the stack.
-func returning(value programMaker) programMaker {
-	return func(p *program.Program, at []common.Address) *program.Program {
-		return value(p, at).Op(vm.PUSH0, vm.MSTORE).Return(0, 32)
-	}
-}
-
-// storing creates a box that has that value in its slot 0.
-func storing(value programMaker) programMaker {
-	return func(p *program.Program, at []common.Address) *program.Program {
-		return value(p, at).Op(vm.PUSH0, vm.SSTORE).ReturnData(program.New().Op(boxCode...).Bytes())
-	}
-}
-
 func (s *script) program(text string) *program.Program {
 	parts := strings.Split(text, ":")
 	var at []common.Address
@@ -163,7 +103,7 @@ func (s *script) send(a *args, sender, name string, t wire.Transaction) {
 		if node := a.option("through"); node != "" {
 			raw, _ := tx.MarshalBinary()
 			if r := s.portOf(s.running(node)).atOnce().ask("eth_sendRawTransaction", `["%#x"]`, raw); !r.hasResult() {
-				s.accepted(errors.New(r.text("")))
+				s.accepted(errors.New(r.whole.Get("error.message").Str))
 			}
 		} else {
 			s.publish(tx)
