@@ -14,7 +14,7 @@ import pytest
 import go_tests
 from support.paths import ROOT
 
-TESTS_IN_A_PART = 25
+TESTS_IN_A_PART = 20
 
 
 def parts():
