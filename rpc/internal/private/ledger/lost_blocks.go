@@ -49,7 +49,7 @@ func (x *Executor) noteKeyLoss(ctx context.Context, d *wire.Decided) error {
 		return err
 	}
 	text := fmt.Sprintf("this node was restored from before it got a new TM key, so it has lost the private receipts, events and states "+
-		"from block %d until its contracts are given back, and refuses requests for them", loss.First)
+		"from block %d up to the return of its contracts, and will always refuse requests for them", loss.First)
 	return x.note(statedb.Incident{Kind: IncidentKeyLost, Block: loss.First, Transaction: d.Transaction, Text: text})
 }
 
