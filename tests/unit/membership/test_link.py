@@ -186,7 +186,8 @@ def test_failure_of_tls_after_the_handshake_is_no_error_of_the_system(files):
         writer.close()
 
     failure = failure_at(answer_with_a_damaged_record, tls=tls)
-    assert failure == "TLS fails after the handshake (decryption failed or bad record mac)"
+    reasons = ("decryption failed or bad record mac", "record layer failure")  # newer OpenSSL has the second
+    assert failure in [f"TLS fails after the handshake ({reason})" for reason in reasons]
 
 
 def test_inspecting_proxy_is_named_by_its_issuer(files):
