@@ -22,7 +22,7 @@ def test_member_joins_and_returns_from_its_backup(engine: None, tmp_path: Path, 
     bank, insurer, invitation = tmp_path / "bank", tmp_path / "insurer", tmp_path / "invitation"
     subnet, compose = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}", ("--runtime", "compose")
     files, own = authority(tmp_path / "files"), tmp_path / "own.yaml"
-    certify(files, files, "own", days=30)
+    certify(files, files, "own", address=f"{subnet}.32", days=30)
     (files / "own.key").chmod(0o644)  # for the container's user
     link = {"certificate": str(files / "own.pem"), "key": str(files / "own.key")}
     own.write_text(json.dumps({"member": {"link": link if has_links else None}}))
