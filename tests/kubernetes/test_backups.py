@@ -185,7 +185,10 @@ def test_pod_with_refused_keys_is_unready_and_can_be_repaired(
         invited = {"invitation": {"existingSecret": "invitation"}}
         insurer.start(default_tag, invited, backup=backup)
         insurer.running(peers=1)
-        eventually(lambda: any(name.endswith(".backup") for name in store.objects("insurer")), "the first backup")
+        # The node makes another backup once it has a new key, so the restore has to name this one.
+        first, *_ = eventually(
+            lambda: [name for name in store.objects("insurer") if name.endswith(".backup")], "a backup"
+        )
         contract = bank.console(0, "storage.deploy(7, ['insurer']).address")
         eventually(reads_contract, "the private value", pause=2)
         insurer.quorumkit("keys", "rotate", "--key", "tm", code=3)
@@ -195,7 +198,7 @@ def test_pod_with_refused_keys_is_unready_and_can_be_repaired(
         insurer.kubectl("delete", "secret", "invitation")
         insurer.lose_volume()
         eventually(lambda: insurer.pods() and "is lost" in insurer.last_words(0), "the pod names the loss")
-        insurer.start(default_tag, invited, backup=backup, restore=RESTORE | {"from": place["to"]})
+        insurer.start(default_tag, invited, backup=backup, restore=RESTORE | {"from": f"{place['to']}/{first}"})
         insurer.delete_pods(0)
         insurer.running(peers=1)
         eventually(lambda: "refuse its keys" in insurer.quorumkit("node", "status"), "the refusal", pause=2)
