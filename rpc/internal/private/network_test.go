@@ -241,6 +241,9 @@ func (n *network) wait(x *Node, block uint64) {
 	if err := x.Wait(ctx, block); err != nil {
 		n.Fatalf("block %d: %v; %+v", block, err, x.Status())
 	}
+	if !n.isLife { // a life also asks nodes in that moment
+		n.until("the freed steps have run", func() bool { return !x.IsResuming() })
+	}
 }
 
 // until waits for a condition that becomes true soon.

@@ -31,6 +31,7 @@ type Executor struct {
 	wake             chan struct{} // of Follow
 	isCurrent        atomic.Bool   // the node has had the payloads of all members that answer, since Follow last looked
 	isEndingUntagged atomic.Bool   // nothing needs payloads without tags, and the node waits for the last ones
+	isResuming       atomic.Bool   // see IsResuming
 	always           []string      // see Settings
 	ExcludesEarlier  func() bool   // see Settings
 	NewKeyFile       string        // see Settings

@@ -45,6 +45,7 @@ func (x *Executor) Follow(ctx context.Context, onReady func()) error {
 		if err == nil && hasMore {
 			continue
 		}
+		x.isResuming.Store(false)
 		if subscription == nil {
 			subscription, _ = x.geth.EthSubscribe(ctx, heads, "newHeads")
 		}

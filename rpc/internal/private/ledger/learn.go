@@ -25,6 +25,7 @@ func (x *Executor) learn(ctx context.Context, b *statedb.Fetched) error {
 			return err
 		}
 		x.resumeFrom = 1
+		x.isResuming.Store(true)
 		if kind := d.Content().Kind; kind == wire.Acceptance || kind == wire.Objection {
 			if err := cmp.Or(x.noteCorrection(d), x.undoForAnswer(d)); err != nil { // first, as the gate lets the old state through once the notice has its answer
 				return evm.Fatal{Cause: err}

@@ -49,6 +49,10 @@ func (x *Executor) resume(ctx context.Context) (hasMore bool, err error) {
 	return x.resumeFrom != 0 || x.hasRevisited, nil
 }
 
+// IsResuming reports whether the node has yet to run the steps that a decision has freed. They run after the decision's block, so
+// their groups are paused for a moment longer. Tests wait for that.
+func (x *Executor) IsResuming() bool { return x.isResuming.Load() }
+
 // lookForPayloads starts resuming if a payload that holds a group has arrived, and has the other parties asked for the rest.
 func (x *Executor) lookForPayloads(ctx context.Context) error {
 	var names [][]byte
