@@ -41,6 +41,27 @@ func TestFullPoolRefusesUnlessGethCanDecideByPrice(t *testing.T) {
 	}
 }
 
+func TestIncludedTransactionsTakeNoRoomAfterAnOrderlyStop(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, Settings{Pool: Limits{Pending: 8}, FreeGas: true})
+	waiting := transfer(bobKey, 1) // an idle outbox would tidy its file by itself
+	n.send(waiting)
+	for nonce := range uint64(7) {
+		n.send(transfer(aliceKey, nonce))
+		n.mine(transfer(aliceKey, nonce))
+	}
+	n.until("only one transaction is left", func() bool { return n.count() == 1 })
+	n.stop()
+	n.Compact()
+	box, err := Open(n.client, n.settings)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := box.Send(t.Context(), &Draft{Signed: transfer(aliceKey, 7)}); err != nil || !box.Has(waiting.Hash()) {
+		t.Error(err, box.count())
+	}
+}
+
 func TestTransactionWaitsForRoomThatOnlyGethLacks(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, Settings{FreeGas: true}, func(eth *ethconfig.Config) { eth.TxPool.GlobalSlots, eth.TxPool.GlobalQueue = 1, 1 })
