@@ -195,7 +195,6 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	isCaughtUp := func() bool { return o.openOnce == "" || exists(o.openOnce) }
-	defer box.Compact()
 	defer box.Start(ctx, isCaughtUp)()
 	box.Register(table)
 	if o.privateState.Manager != "" {

@@ -39,14 +39,6 @@ func (o *Outbox) tidy() {
 	o.file.Tidy(len(o.entries) == 0)
 }
 
-// Compact removes from the file the transactions that are in a block. The program calls it last, as the next start counts all that
-// it reads as pending, and would refuse new transactions until a review has asked the chain about each.
-func (o *Outbox) Compact() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.file.Rewrite() // a failure leaves the old file, which is complete
-}
-
 // load reads the file, and takes over the journal of earlier releases.
 func (o *Outbox) load() error {
 	o.file = linefile.File{Path: filepath.Join(o.Directory, fileName), Content: func(out io.Writer) {
@@ -75,7 +67,8 @@ func (o *Outbox) load() error {
 				r.From, _ = geth.Sender(tx) // geth has accepted the signature
 			}
 			// The times keep the order of the lines, and make the transactions due for a review.
-			o.put(&entry{record: r, call: permissions.CallOf(tx), arrived: time.Now().Add(time.Duration(i-len(records)) - lateAfter)})
+			arrived := time.Now().Add(time.Duration(i-len(records)) - lateAfter)
+			o.put(&entry{record: r, call: permissions.CallOf(tx), arrived: arrived, mayBeIncluded: r.WaitingSince == 0})
 		} else if r.Dropped != "" && r.Accepted != 0 {
 			o.dropped.Add(r.Hash, r)
 		}

@@ -109,6 +109,9 @@ type entry struct {
 	record
 	call    permissions.Call
 	arrived time.Time
+	// mayBeIncluded is set for a transaction from the file, until geth has said where it is. Such a one takes no room in the pool,
+	// as the file of a busy node mostly has transactions that are in a block.
+	mayBeIncluded bool
 
 	isPooled   bool      // geth has it, and it can run
 	firstAt    time.Time // since when it is its account's next transaction
@@ -146,11 +149,12 @@ type Outbox struct {
 	dropped  lru.BasicLRU[common.Hash, record] // of the transactions that this node accepted
 	replaced lru.BasicLRU[common.Hash, slot]   // see isReplaced
 
-	bytes           int       // of the entries
-	own             int       // entries that this node has accepted
-	queued, waiting int       // entries that are not pooled, and those that wait for an earlier nonce
-	reserved        int       // transactions on their way to geth
-	fullSince       time.Time // zero if the pool has room for a transaction that can run
+	bytes             int       // of the entries
+	own               int       // entries that this node has accepted
+	queued            int       // entries that are not pooled
+	runnable, waiting int       // entries that can run, and those that wait for an earlier nonce
+	reserved          int       // transactions on their way to geth
+	fullSince         time.Time // zero if the pool has room for a transaction that can run
 
 	shares           shares
 	headAt, parentAt time.Time // when the newest block came, and the one before
@@ -295,11 +299,16 @@ func (o *Outbox) tally(e *entry, sign int) {
 	if e.Accepted != 0 {
 		o.own += sign
 	}
+	if e.mayBeIncluded {
+		return
+	}
 	if !e.isPooled {
 		o.queued += sign
 	}
 	if e.WaitingSince != 0 {
 		o.waiting += sign
+	} else {
+		o.runnable += sign
 	}
 }
 
@@ -327,7 +336,8 @@ func (o *Outbox) setUnpooled(e *entry, isWaiting bool) {
 
 func (o *Outbox) setState(e *entry, isPooled bool, waitingSince int64) {
 	o.tally(e, -1)
-	if e.isPooled = isPooled; e.WaitingSince != waitingSince {
+	e.isPooled, e.mayBeIncluded = isPooled, false
+	if e.WaitingSince != waitingSince {
 		e.WaitingSince = waitingSince
 		writeLine(&o.file, &e.record)
 	}

@@ -68,7 +68,7 @@ func (o *Outbox) tryReserve(p *parcel, mayHaveGap bool) error {
 	switch o.noteFullness(); {
 	case o.file.Err() != nil:
 		return fmt.Errorf("the node cannot store transactions: %w; nothing was sent", o.file.Err())
-	case len(o.entries) >= maxEntries || p.tx.Size() > largeSize && o.bytes > maxBytes:
+	case o.runnable+o.waiting >= maxEntries || p.tx.Size() > largeSize && o.bytes > maxBytes:
 		return errFull
 	case !o.fullSince.IsZero() && time.Since(o.fullSince) < maxFullWait:
 		return errNoRoomYet
@@ -89,7 +89,7 @@ func (o *Outbox) release(count int) {
 
 // noteFullness updates o.fullSince. The caller holds o.mu.
 func (o *Outbox) noteFullness() {
-	if !reaches(len(o.entries)-o.waiting+o.reserved, o.Pool.Pending) {
+	if !reaches(o.runnable+o.reserved, o.Pool.Pending) {
 		o.fullSince = time.Time{}
 	} else if o.fullSince.IsZero() {
 		o.fullSince = time.Now()

@@ -33,15 +33,23 @@ func TestFullPoolRefusesUnlessGethCanDecideByPrice(t *testing.T) {
 		return n.count() == 7 || n.callGeth("debug_clearTxpool") != nil
 	})
 	n.refuses(6, errFull)
+	restart := func() {
+		n.restart()
+		n.until("the stored transactions count again", func() bool {
+			return n.snapshot(func(e *entry) bool { return e.mayBeIncluded }) == nil
+		})
+	}
+	restart()
+	n.refuses(6, errFull)
 	n.settings.FreeGas = false
-	n.restart()
+	restart()
 	n.send(transfer(aliceKey, 6))
 	if err := explainFull(jsonrpc.Errorf(jsonrpc.CodeServer, "transaction underpriced")); !strings.Contains(err.Error(), "retry later") {
 		t.Error(err)
 	}
 }
 
-func TestIncludedTransactionsTakeNoRoomAfterAnOrderlyStop(t *testing.T) {
+func TestIncludedTransactionsTakeNoRoomBeforeTheFirstReview(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, Settings{Pool: Limits{Pending: 8}, FreeGas: true})
 	waiting := transfer(bobKey, 1) // an idle outbox would tidy its file by itself
@@ -52,7 +60,6 @@ func TestIncludedTransactionsTakeNoRoomAfterAnOrderlyStop(t *testing.T) {
 	}
 	n.until("only one transaction is left", func() bool { return n.count() == 1 })
 	n.stop()
-	n.Compact()
 	box, err := Open(n.client, n.settings)
 	if err != nil {
 		t.Fatal(err)

@@ -358,5 +358,5 @@ func (o *Outbox) roomForBatches() int {
 	if o.Pool.Pending == 0 {
 		return math.MaxInt
 	}
-	return o.Pool.Pending - o.Pool.Pending/8 - o.Pool.Pending/32 - (len(o.entries) - o.waiting + o.reserved)
+	return o.Pool.Pending - o.Pool.Pending/8 - o.Pool.Pending/32 - (o.runnable + o.reserved)
 }
