@@ -18,6 +18,7 @@ type Hold struct {
 	Parties     []string       `json:"parties"`
 	Block       uint64         `json:"block"`
 	Transaction common.Hash    `json:"transaction"`
+	IsRecord    bool           `json:"isRecord"` // that transaction has a change of parties or a checkpoint, and gets no private receipt
 	Account     common.Address `json:"account"`
 	Sender      string         `json:"sender"` // key of the member that has the account, if any
 	Since       int64          `json:"since"`
@@ -43,6 +44,7 @@ func (k *Keeper) DescribeHolds() []Hold {
 		return Hold{
 			Parties: h.Parties, Block: h.At.Block(), Transaction: h.Transaction, Account: h.Account, Since: h.Since.Unix(),
 			Sender: k.agreement.OwnerOf(h.Account), Cause: h.Cause, Text: k.agreement.Describe(h), Approved: []string{}, Missing: []string{},
+			IsRecord: !h.At.IsTransaction(),
 		}
 	}
 	now, release := k.Inspect()

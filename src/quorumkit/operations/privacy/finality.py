@@ -56,6 +56,7 @@ class VoidMotion(Motion):
         """`holds` has this operator's nodes that wait for the payloads, and `known` all members by key."""
         hold = min(holds.values(), key=lambda each: each["since"])
         self._clients, self._hold, self._own = clients, hold, [*holds]
+        self._voted: set[str] = set()
         self._parties = parties_with(known, hold["parties"])
         self._names = {party.key: party.name or party.key for party in (*self._parties, *known.values())}
         sender = known.get(hold["sender"]) or f"the account {hold['account']}"
@@ -85,15 +86,24 @@ class VoidMotion(Motion):
                     return self.last_tally()
                 if (hold["transaction"], hold["parties"]) == (self._hold["transaction"], self._hold["parties"]):
                     raise NodeError("the decision has changed meanwhile", hint="see `quorumkit votes`")
-        receipt = await call_party(self._clients, self._own[0], "eth_getTransactionReceipt", self._hold["transaction"])
-        # A hand-over's state has no private receipt.
-        if self._hold["cause"] != "state" and receipt and _VOIDED not in (receipt.get("reason") or ""):
-            raise NodeError("the payload has arrived, so nothing was voided, and the group goes on")
+        if self._hold["cause"] != "state":  # such a hand-over waits for no payload
+            await self._check_voided()
         return self.last_tally(passed=True)
+
+    async def _check_voided(self) -> None:
+        """Raises NodeError unless it was the vote that has ended the wait for a payload."""
+        if self._hold.get("isRecord"):  # it has no private receipt, so only the votes can tell
+            if {self._names[key] for key in self._hold["missing"]} - self._voted:
+                raise NodeError("the group no longer waits: the payload has arrived, or the others have just voted")
+            return
+        receipt = await call_party(self._clients, self._own[0], "eth_getTransactionReceipt", self._hold["transaction"])
+        if receipt and _VOIDED not in (receipt.get("reason") or ""):
+            raise NodeError("the payload has arrived, so nothing was voided, and the group goes on")
 
     async def approve(self, name: str, *, approves: bool = True) -> None:
         transaction = await call_party(self._clients, name, "quorumkit_voidPrivate", self._hold["id"], approves)
         await wait_for_success(self._clients, name, transaction)
+        self._voted = self._voted | {name} if approves else self._voted - {name}
 
     async def decline(self, tally: Tally) -> None:
         async with time_limit(self._clients, "the vote"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from copy import deepcopy
 from functools import partial
 
 import pytest
@@ -20,13 +21,15 @@ pytestmark = pytest.mark.virtual_time
 VOIDED = "the parties have voted to go on without this transaction"
 
 
-@pytest.mark.parametrize("reason", [VOIDED, "execution reverted", None])
-async def test_vote_passes_only_if_the_transaction_was_voided(tmp_path, monkeypatch, reason):
+@pytest.mark.parametrize(
+    ("reason", "is_record"), [(VOIDED, False), ("execution reverted", False), (None, False), (None, True)]
+)
+async def test_vote_passes_only_if_the_transaction_was_voided(tmp_path, monkeypatch, reason, is_record):
     bank = FakeParties(tmp_path, monkeypatch)
     *own, other = keys = [bank.keys["node1"], bank.keys["node2"], bank.add_member("node5")]
     hold = {"id": "0x" + "ab" * 32, "parties": keys, "transaction": "0xcd", "sender": other, "block": 7, "count": 2}
     hold |= {"since": time.time(), "cause": "payload", "canVoid": True, "approved": [], "missing": [*keys]}
-    hold |= {"notAsked": [bank.add_member("node6")], "further": ["0xef"]}
+    hold |= {"notAsked": [bank.add_member("node6")], "further": ["0xef"], "isRecord": is_record}
 
     def vote(key, _, approves):
         hold["missing" if approves else "approved"].remove(key)
@@ -34,7 +37,7 @@ async def test_vote_passes_only_if_the_transaction_was_voided(tmp_path, monkeypa
 
     for name in ("node1", "node2"):
         bank.nodes[name].answers |= {
-            "quorumkit_privateStatus": lambda: {"held": [hold] if hold["missing"] else []},
+            "quorumkit_privateStatus": lambda: {"held": [deepcopy(hold)] if hold["missing"] else []},
             "quorumkit_voidPrivate": partial(vote, bank.keys[name]),
             "eth_getTransactionReceipt": {"reason": reason},
         }
@@ -51,7 +54,12 @@ async def test_vote_passes_only_if_the_transaction_was_voided(tmp_path, monkeypa
         await motion.decline(await motion.tally())
         assert not hold["approved"]
         vote(other, None, True)
-        if reason == VOIDED:
+        if is_record:  # the wait ends although votes are missing
+            missing, hold["missing"] = hold["missing"], []
+            with pytest.raises(NodeError, match="no longer waits"):
+                await motion.tally()
+            hold["missing"] = missing
+        if reason == VOIDED or is_record:
             await motion.approve_all(silent)
             assert (await motion.tally()).passed
         else:
