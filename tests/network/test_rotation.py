@@ -123,7 +123,7 @@ def follow(page: Path, first: str, end: str | None, members: list[RunningNetwork
         print(f"{step.who}$ {step.command}\n{done.out}{done.err}")
         step.lines = [_DIGITS.sub("…", line) for line in step.lines]
         assert done.code in (0, 3), done
-        if not step.matches(done.out):
+        if not step.matches(done.err + done.out):
             wrong.append(step)
         sent = bank.ask(1, "eth_sendTransaction", {"from": account, "to": account})
         eventually(partial(bank.ask, 1, "eth_getTransactionReceipt", sent), "a further block", pause=0.2)
