@@ -256,7 +256,7 @@ def test_members_install_this_release_in_turn_and_switch_by_themselves(tmp_path)
             for done, member in enumerate(members, start=1):
                 assert install_this_release(member)["cometbft"] == OLD
                 ledger.run_together()
-                waiting = problems(own_status(member))["switch_waits"]
+                waiting, _, _remedy = problems(own_status(member))["switch_waits"].partition(": ")
                 assert [name for name in NAMES if name in waiting] == [*NAMES[done:]]
                 listed = [each["versions"] for each in member.on_node("members list", "--json").json["members"]]
                 assert [bool(each["quorumkit"]) for each in listed] == [True] * done + [False] * (4 - done)
