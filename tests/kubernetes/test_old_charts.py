@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from ruamel.yaml import YAML
 
+from quorumkit.model.engine import engine_profile
 from support.cluster import CHART, IMAGE, NEXT_TAG, TAG, Release, command, eventually, template
 from support.earlier import unpack
 
@@ -79,6 +80,9 @@ def test_pods_with_the_old_image_read_the_same_config_after_an_upgrade(
     for values in ("--reuse-values", "--reset-then-reuse-values"):
         command("helm", "upgrade", *namespace, "mynet", CHART, values)
         assert spec() == before
+    # A hook would wait for the new image.
+    command("helm", "upgrade", *namespace, "mynet", CHART, "--reuse-values", "--no-hooks", "--set", "image.tag=y")
+    assert spec()["engine"]["version"] == engine_profile("geth", before["consensus"]["kind"]).default_version
 
 
 @pytest.mark.slow

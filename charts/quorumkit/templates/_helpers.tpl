@@ -145,8 +145,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- $label := "quorumkit.org/consensus" -}}
 {{- $kept := (dig "metadata" "labels" $label "" $set) | default (dig "metadata" "labels" $label "" $claim) -}}
 {{- if and $set (not $kept) -}}
-{{- $spec := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-spec" (include "quorumkit.name" .)) -}}
-{{- $kept = regexFind "(?m)^consensus:\n  kind: .*$" (dig "data" "quorumkit.yaml" "" $spec) | regexFind "[a-z]+$" -}}
+{{- $kept = regexFind "(?m)^consensus:\n  kind: .*$" (include "quorumkit.presentSpec" .) | regexFind "[a-z]+$" -}}
 {{- end -}}
 {{- if or $kept (not (or $set (dig "metadata" "labels" "quorumkit.org/validators" "" $claim))) -}}
 {{- $kept -}}

@@ -83,11 +83,25 @@ backup: backup
 {{- join "\n" $lines -}}
 {{- end -}}
 
+{{/* Text of the spec that the cluster has now; empty if there is none. */}}
+{{- define "quorumkit.presentSpec" -}}
+{{- $spec := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-spec" (include "quorumkit.name" .)) -}}
+{{- dig "data" "quorumkit.yaml" "" $spec -}}
+{{- end -}}
+
 {{/* `engine.state` in the spec of an earlier upgrade, as nodes with an older image may not support a new default. If it
      is not set there, each node program has its own default. */}}
 {{- define "quorumkit.keptState" -}}
-{{- $spec := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-spec" (include "quorumkit.name" .)) -}}
-{{- regexFind "(?m)^  state: .*$" (dig "data" "quorumkit.yaml" "" $spec) | trimPrefix "  state: " -}}
+{{- regexFind "(?m)^  state: .*$" (include "quorumkit.presentSpec" .) | trimPrefix "  state: " -}}
+{{- end -}}
+
+{{/* `engine.version` in the spec of an earlier upgrade if the pods keep their image, whose client is not this chart's
+     default. */}}
+{{- define "quorumkit.keptVersion" -}}
+{{- $containers := dig "spec" "template" "spec" "containers" list (include "quorumkit.present" . | fromJson) -}}
+{{- if and $containers (eq (first $containers).image (include "quorumkit.image" .)) -}}
+{{- include "quorumkit.presentSpec" . | fromYaml | dig "engine" "version" "" -}}
+{{- end -}}
 {{- end -}}
 
 {{/* Spec of the network, the same on all nodes. Nodes after the validators join later, so the spec has no observers.
@@ -129,7 +143,7 @@ consensus:
 engine:
   kind: {{ $network.engine.kind }}
   {{- if or $network.engine.version (not $isGuessed) }}
-  version: {{ include "quorumkit.engineVersion" . | toJson }}
+  version: {{ $network.engine.version | default (include "quorumkit.keptVersion" .) | default $engine.version | toString | toJson }}
   {{- end }}
   {{- with $network.engine.state | default (include "quorumkit.keptState" .) }}
   state: {{ . }}
