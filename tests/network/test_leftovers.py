@@ -54,7 +54,7 @@ def killed_afterwards(test, folder):
     (folder / "test_it.py").write_text(TESTS)
     shutil.copy(ROOT / "tests/conftest.py", folder)
     command = [sys.executable, "-m", "pytest", "-p", "no:quorumkit", "--basetemp", folder / "t", f"test_it.py::{test}"]
-    environment = os.environ | {"PYTHONPATH": str(ROOT / "tests")}
+    environment = os.environ | {"PYTHONPATH": f"{ROOT}/tests:{ROOT}/scripts"}
     with subprocess.Popen(command, cwd=folder, env=environment, start_new_session=True) as process:
         try:
             eventually(lambda: (folder / "started").exists() or process.poll() is not None, "the start", timeout=600)
