@@ -57,7 +57,7 @@ def test_failed_tests_keep_logs_and_statuses_but_no_keys(tmp_path):
     (tmp_path / "test_it.py").write_text(TESTS)
     (tmp_path / "conftest.py").write_text((ROOT / "tests/conftest.py").read_text())
     command = [sys.executable, "-m", "pytest", "-p", "no:quorumkit", "--basetemp", tmp_path / "t", "test_it.py"]
-    environment = os.environ | {"PYTHONPATH": str(ROOT / "tests")}
+    environment = os.environ | {"PYTHONPATH": f"{ROOT}/tests:{ROOT}/scripts"}
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert "2 failed, 1 passed" in done.stdout, done.stdout
 
