@@ -152,7 +152,7 @@ def test_running_restarted_and_new_indexers_have_all_events(tmp_path, new, conse
 
 
 def write_under_load(old):
-    """Mixes all kinds of transactions in blocks, until node1 has both faults of GoQuorum for blocks with markers.
+    """Mixes all kinds of transactions in blocks, until node1 has each fault of GoQuorum for blocks with markers.
     Returns the kind of each transaction, by its hash. node3 is no party."""
     public, private = deploy(old, 1, None, LOGGER), deploy(old, 1, [2], LOGGER)
     kinds, chance, sent = (
@@ -181,13 +181,19 @@ def write_under_load(old):
         sent.update(batch)
         last = max(int(client_of(old, 3).receipt(each)["blockNumber"], 16) for each in batch)
         eventually(lambda: min(old.height(1), old.height(2)) >= last, "the block at the parties")
+        return [*batch]
 
     def has_both_faults():
         send_and_wait(chance.sample([*kinds] * 2, 2 * len(kinds)))
         send_and_wait(["marker call", "marker creation", "public call"])
         return {None, "method handler crashed"} <= {*map(outcome, sent)}
 
+    def has_wrong_receipts():
+        _, second, _ = send_and_wait(["marker call", "marker call", "private call"])
+        return outcome(second) == "receipt" and not old.ask(1, "eth_getPrivateTransactionReceipt", second)["logs"]
+
     eventually(has_both_faults, "blocks without receipts")
+    eventually(has_wrong_receipts, "a block with wrong receipts")
     send_and_wait(["marker call", "public call"])  # GoQuorum gives both logs the index 0
     return sent
 

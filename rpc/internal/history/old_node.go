@@ -30,6 +30,8 @@ const (
 	notRun = "could not find receipt for private transaction"
 	// crashed is its error for a receipt if a private transaction follows one of its privacy markers in the block.
 	crashed = "method handler crashed"
+	// notOurs is the error for the private receipt of other parties' marker.
+	notOurs = "private transaction not found for this participant"
 )
 
 // An oldNode sends a message to a node of the old network, and returns the answer.
@@ -88,7 +90,8 @@ func (n oldNode) askTogether(ctx context.Context, method string, params []string
 	for _, response := range gjson.ParseBytes(answer).Array() {
 		id, result := response.Get("id").Uint(), response.Get("result").Raw
 		if result == "" {
-			if message := response.Get("error.message").Str; message != notRun && (message != crashed || method != "eth_getTransactionReceipt") {
+			message := response.Get("error.message").Str
+			if message != notRun && message != notOurs && (message != crashed || method != "eth_getTransactionReceipt") {
 				return nil, &jsonrpc.Error{Message: cmp.Or(message, "no result")}
 			}
 			result = "null"
@@ -121,7 +124,7 @@ type source struct {
 type fetched struct {
 	block
 	private []item
-	stored  []*storedReceipt // if the node gave no receipts
+	stored  []*storedReceipt // if the node gave no receipts, or wrong ones
 }
 
 // fetch reads the blocks from one number to before another.
@@ -148,10 +151,9 @@ func (n source) fetch(ctx context.Context, from, to uint64, withPrivate bool) ([
 	receipts, err := n.ask(ctx, "eth_getTransactionReceipt", hashes...)
 	for i := 0; i < len(blocks) && err == nil; i++ {
 		b := &blocks[i]
-		if b.receipts, receipts = receipts[:len(b.transactions)], receipts[len(b.transactions):]; slices.Contains(b.receipts, "null") {
-			if err := n.readStoredReceipts(ctx, b); err != nil {
-				return nil, err
-			}
+		b.receipts, receipts = receipts[:len(b.transactions)], receipts[len(b.transactions):]
+		if err := n.correctReceipts(ctx, b); err != nil {
+			return nil, err
 		}
 		b.separate()
 		err = b.prove()

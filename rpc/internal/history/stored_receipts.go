@@ -18,7 +18,9 @@ import (
 )
 
 // GoQuorum gives no receipt of a block in which one of its own privacy markers is followed by another, or by a private transaction:
-// DeriveFields in its core/types/receipt.go miscounts. The receipts are whole in its database, so an export reads them there.
+// DeriveFields in its core/types/receipt.go miscounts. If a block has both, the two errors can cancel out. GoQuorum then answers,
+// but gives the later markers other transactions' receipts as their private ones, and puts the addresses of private contracts into
+// public receipts. The receipts are whole in its database, so an export reads them there.
 
 // A storedReceipt has the fields that GoQuorum cannot derive from the transaction.
 type storedReceipt struct {
@@ -98,17 +100,39 @@ func (r *storedReceipt) answer(listed, tx string) string {
 	return string(jsonrpc.Marshal(fields))
 }
 
-// readStoredReceipts gives a block the receipts that the node does not give.
-func (n source) readStoredReceipts(ctx context.Context, b *fetched) error {
-	lacking := b.transactions[slices.Index(b.receipts, "null")]
-	if found, err := n.ask(ctx, "eth_getTransactionByHash", gjson.Get(lacking, "hash").Raw); err != nil {
+// correctReceipts gives a block its stored receipts if the node has given none, or has mixed them up.
+func (n source) correctReceipts(ctx context.Context, b *fetched) error {
+	if lacking := slices.Index(b.receipts, "null"); lacking < 0 {
+		if isMixedUp, err := n.mixesUpReceipts(ctx, b.transactions); !isMixedUp {
+			return err
+		}
+	} else if found, err := n.ask(ctx, "eth_getTransactionByHash", gjson.Get(b.transactions[lacking], "hash").Raw); err != nil {
 		return err
 	} else if found[0] == "null" {
 		return fmt.Errorf("the old node no longer finds the transactions of block %d by hash. Start it with "+
 			"--txlookuplimit 0 while the chain still makes blocks, as only a new block starts the repair; then run this again", b.number)
 	}
+	return n.readStoredReceipts(b)
+}
+
+// mixesUpReceipts reports whether a block has a private transaction, and several markers that the node has run.
+func (n source) mixesUpReceipts(ctx context.Context, transactions []string) (bool, error) {
+	var markers []string
+	for _, tx := range transactions {
+		if isMarker(tx) && hasPayload(tx) {
+			markers = append(markers, gjson.Get(tx, "hash").Raw)
+		}
+	}
+	if len(markers) < 2 || !slices.ContainsFunc(transactions, isPrivate) {
+		return false, nil
+	}
+	inner, err := n.ask(ctx, "eth_getPrivateTransactionReceipt", markers...)
+	return len(slices.DeleteFunc(inner, func(each string) bool { return each == "null" })) > 1, err
+}
+
+func (n source) readStoredReceipts(b *fetched) error {
 	if !n.database.exists() {
-		return fmt.Errorf("the old node gives no receipts for block %d, a fault of GoQuorum if other private transactions follow a "+
+		return fmt.Errorf("the old node gives no correct receipts for block %d, a fault of GoQuorum if other private transactions follow a "+
 			"privacy marker. They are in its database: name its data directory, or a copy of it, with --datadir", b.number)
 	}
 	stored, err := n.database.receipts(b.number, common.HexToHash(gjson.Get(b.header, "hash").Str))

@@ -72,6 +72,19 @@ func TestReceiptsThatTheNodeDoesNotGiveComeFromItsDatabase(t *testing.T) {
 	compare()
 }
 
+func TestReceiptsOfABlockWithTwoOwnMarkersAreNotBelieved(t *testing.T) {
+	marker := recorded.Get(`party.#(0=="eth_getTransactionByHash")#.2|#(to=="` + markerAddress + `")`).Raw
+	others, private := withText(marker, "hash", fillerHash), `{"v":"0x25"}`
+	node := Export{Node: replay(t, "party", last)}.source()
+	correct := func(transactions ...string) error {
+		return node.correctReceipts(t.Context(), &fetched{block: block{transactions: transactions, receipts: []string{"{}", "{}", "{}"}}})
+	}
+	wantError(t, correct(marker, marker, private), "with --datadir")
+	if err := correct(private, others, marker); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestOldHeaderHasGoQuorumsSize(t *testing.T) {
 	header := startNode(t, recordedIn).ask("eth_getHeaderByNumber", `["0x1"]`).Get("result")
 	if want := fmt.Sprintf("%#x", 544+len(bytesIn(header.Get("extraData").Str))); header.Get("size").Str != want {

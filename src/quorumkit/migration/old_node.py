@@ -40,7 +40,7 @@ class OldNode:
     """The node's HTTP URL or unix socket."""
     rpc: Rpc
     datadir: Path | None = None
-    """Its data directory, if that is not the folder of its socket. GoQuorum gives no receipts for a block in which
+    """Its data directory, if that is not the folder of its socket. GoQuorum fails on the receipts of a block in which
     other private transactions follow one of its privacy markers, so these are read from its database."""
 
     async def header(self, height: int | None) -> StateHeader:

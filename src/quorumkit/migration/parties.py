@@ -10,7 +10,7 @@ import contextlib
 import re
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Collection, Iterator, Mapping
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -40,7 +40,7 @@ _STATE_SHARED = keccak256_hex(b"StateShared(address,string,string)")
 
 
 class _NoReceiptError(Exception):
-    """The node knows a transaction, but gives no receipt for it; see `OldNode.datadir`."""
+    """The node knows a transaction, but gives no reliable receipt for it; see `OldNode.datadir`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +132,7 @@ class PartySearch:
             self.progress(f"reading {source}", number := int(block["number"], 16), self.height)
             try:
                 found = [await self._read(outer) for outer in block["transactions"]]
+                _check_markers(block["transactions"], found)
             except _NoReceiptError:  # the export of a history can read these, and needs the index only from here on
                 async for line in list_private_of_node(self.node, number, self.height, self.progress):
                     if listed := self._listed(line, source):
@@ -228,3 +229,10 @@ def _text(data: bytes) -> str:
     """Decodes the string that is the second value in an event's data."""
     start = int.from_bytes(data[32:64]) + 32
     return data[start : start + int.from_bytes(data[start - 32 : start])].decode()
+
+
+def _check_markers(transactions: list[Mapping[str, Any]], found: Sequence[object]) -> None:
+    """Raises _NoReceiptError if a marker after a block's first was read, as GoQuorum can give it a wrong receipt."""
+    of_markers = [each for outer, each in zip(transactions, found, strict=True) if outer["to"] == _MARKER]
+    if any(of_markers[1:]):
+        raise _NoReceiptError
