@@ -176,6 +176,18 @@ async def test_node_with_blocks_starts_without_voting_and_restarts_once_others_a
     assert (tmp_path / SIGNED).read_bytes() == signing_state(11)
 
 
+async def test_late_answers_do_not_undo_that_the_operator_has_resumed_voting(tmp_path, record):
+    answer = members({21002, 21003})
+
+    async def resume_and_answer(*question):
+        (tmp_path / SIGNED).write_bytes(signing_state(9))
+        return await answer(*question)
+
+    with pytest.raises(RestartNeededError):
+        await restart_when_height_is_known(tmp_path, lambda: record, print, resume_and_answer)
+    assert (tmp_path / SIGNED).read_bytes() == signing_state(9)
+
+
 def lose_chain(directory: Path, *, height: int, base: int = 1) -> Path:
     """Leaves CometBFT's store from height `base` on, and removes geth's chain."""
     (directory / CHAIN_LOST).parent.mkdir(parents=True, exist_ok=True)

@@ -125,8 +125,10 @@ async def _learn_height(
     newest = max(shown.values(), key=lambda block: block.height)
     if last_height_signed({keys[url]: newest for url in shown.keys() - proofs.unproven}, keys.values()) is None:
         return "unproven"
-    _write(directory, height)
-    log("INFO", f"the node votes from height {height + 1} on")
+    # `validators resume` may have set a lower height meanwhile, without which the chain stays halted.
+    if last_signed(directory) in (None, LAST_HEIGHT):
+        _write(directory, height)
+        log("INFO", f"the node votes from height {height + 1} on")
     return "enough"
 
 
