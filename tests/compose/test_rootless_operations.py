@@ -5,7 +5,8 @@ import os
 import pytest
 
 from quorumkit.platforms.image import BASE
-from support.compose_projects import quorumkit
+from support.compose_projects import OTHER_USER, quorumkit
+from support.ports import free_ports
 from support.rootless import ENGINES, UP, user_with_engine
 
 pytestmark = [pytest.mark.compose, pytest.mark.slow, pytest.mark.release]
@@ -47,6 +48,12 @@ def test_failed_upgrade_goes_back_to_an_image_whose_tag_was_built_again(user):
     def running_image():
         return user.docker("inspect", "--format={{.Image}}", "old-node1-1").out
 
+    # Other tests do not see this user's reservations, and would take a default port while the container is replaced.
+    spec = user.home / "old/quorumkit.yaml"
+    spec.parent.mkdir()
+    spec.write_text(f"name: old\nports: {{rpc: {free_ports(1)[0]}}}\n")
+    for path in (spec.parent, spec):
+        os.chown(path, OTHER_USER, OTHER_USER)
     user.quorumkit("up", "old", "-n", "1", *UP)
     before = running_image()
     user.docker("tag", BASE, "localhost/base:1")
