@@ -120,7 +120,8 @@ def migrate(old: NetworkDirectory) -> Measurement:
     try:
         pid = subprocess.Popen([*QUORUMKIT, "migrate", old.path, new.path, "--json"], stdout=subprocess.DEVNULL).pid
         while not (ended := os.wait4(pid, os.WNOHANG))[0]:
-            with contextlib.suppress(OSError, psutil.Error):  # the nodes do not run yet, or a process has just ended
+            # The nodes may not run yet, or a process may have just ended.
+            with contextlib.suppress(OSError, ValueError, psutil.Error):
                 found.note_memory("command", pid)
                 found.note_nodes(new)
             time.sleep(SAMPLE_INTERVAL)
