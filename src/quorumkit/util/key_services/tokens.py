@@ -15,6 +15,7 @@ from urllib.parse import unquote, unquote_to_bytes
 from quorumkit.errors import KeyServiceError
 from quorumkit.util.credentials import WRONG_PIN, Credentials, is_started_by_systemd
 from quorumkit.util.key_services.common import ED25519_BYTES, TIMEOUT, encoded, file_text, parse_options
+from quorumkit.util.key_services.softhsm import turn_at
 from quorumkit.util.reporting import one_line
 
 _IV_BYTES = 16
@@ -217,12 +218,15 @@ class Token:
             raise KeyServiceError("PKCS#11 needs python-pkcs11", hint=hint) from None
 
         module, pin = self.library_and_pin(credentials)
-        with _TOKEN_LOCK:
+        with _TOKEN_LOCK, contextlib.ExitStack() as turn:
             if (self._name, pin) in _WRONG_PINS:
                 raise self._wrong_pin()
-            library, name = self._library(module), (module, self._name, pin)
+            name = module, self._name, pin
+            if must_log_in := not (stays_open and name in _sessions):
+                turn.enter_context(turn_at(module))
+            library = self._library(module)
             try:
-                if not (stays_open and name in _sessions):
+                if must_log_in:
                     _log_out()
                     _sessions[name] = _Login(self._open(self._token(library), pin))
                 yield _sessions[name]
