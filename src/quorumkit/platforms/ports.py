@@ -170,7 +170,7 @@ def choose_each(
             f"ports.{kind}: node1 listens on {held[0]}, and the nodes' ports cannot change now",
             hint=f"`quorumkit down` first, or restore ports.{kind}",
         )
-    if requested is None and held and not taken:
+    if requested is None and held and not taken and (fixed or running or not _is_displaced(reservations, kind, held)):
         new = _block_after(reservations, kind, held, total - len(held)) if len(held) < total else range(0)
         ports = [*held, *new]
     else:
@@ -185,6 +185,13 @@ def choose_each(
         return ports
     # Another process has claimed a port since it was found to be free. The next choice counts it as taken.
     return choose_each(reservations, kind, requested, total, held=held, running=running, fixed=fixed, gone=gone)
+
+
+def _is_displaced(reservations: Reservations, kind: str, held: Sequence[int]) -> bool:
+    """Returns whether another kind of this network has moved to one of these ports. That can happen in a copied
+    directory, whose ports are not reserved yet."""
+    blocks = (block for name, block in reservations.mine.ports.items() if name != kind and not name.endswith(_APART))
+    return any(port in block for block in blocks for port in held)
 
 
 def _replace_wrong_guesses(

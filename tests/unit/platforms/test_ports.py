@@ -301,3 +301,13 @@ def test_lost_node_that_was_added_later_takes_no_port_of_another_kind(tmp_path: 
         chosen = choose_each(reservations, "bft", None, 4, held=guessed, lost=[2, 3], fixed=True)
     assert [chosen[index] for index in (0, 1, 3)] == [*first, grown[-1]]
     assert chosen[2] not in {*first, grown[-1], *reservations.mine.ports["tm"]}
+
+
+def test_kind_that_moves_shares_no_port_with_another_kind(tmp_path, monkeypatch):
+    """A copied directory has ports, but no reservations. Some kinds have their blocks in the same range."""
+    block = free_block(8)
+    monkeypatch.setattr(ports, "_FIRST", {"rpc": block.start, "p2p": block.start})
+    with listening(block[1]), claimed_ports(), open_reservations(network(tmp_path)) as reservations:
+        moved = choose_each(reservations, "rpc", None, 2, held=block[:2])
+        other = choose_each(reservations, "p2p", None, 2, held=block[2:4])
+    assert len({block[1], *moved, *other}) == 5
