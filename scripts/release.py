@@ -5,8 +5,8 @@
 
 The version of the package, of the chart and of the changelog, the tag, and the client in the chart's appVersion must
 agree, and nothing may be left under *Unreleased*. Builds a wheel and a source distribution in `dist/`, installs each in
-a clean environment, and starts a network there. Also builds the wheel quorumkit-clients, and starts a network with it.
-Nothing is published. Needs a package index, Go and a C compiler.
+a clean environment, and starts a network there. Also compiles the clients again for the wheel quorumkit-clients, and
+starts a network with it. Nothing is published. Needs a package index, Go and a C compiler.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ import zipfile
 from collections.abc import Sequence
 from datetime import date
 from pathlib import Path
+from unittest.mock import patch
 
 from ruamel.yaml import YAML
 
@@ -100,6 +101,13 @@ def build(folder: Path) -> tuple[Path, Path]:
     return wheel, source
 
 
+def compile_clients(folder: Path) -> Path:
+    """Builds the wheel quorumkit-clients with an empty cache. The programs in the user's cache may be from an earlier
+    Go than the one on PATH, and lack its fixes."""
+    with tempfile.TemporaryDirectory(prefix="qk") as cache, patch.dict(os.environ, QUORUMKIT_CACHE=cache):
+        return build_clients(folder)
+
+
 def wheel_of(source: Path, folder: Path) -> Path:
     """Builds the wheel of a source distribution.
 
@@ -164,7 +172,7 @@ def check_clients(clients: Path, folder: Path) -> None:
 
 
 def _run(command: Sequence[str], folder: Path, **variables: str) -> str:
-    """Returns an environment without variables that lead to the source tree."""
+    """Runs a command without the variables that lead to the source tree, and returns its output."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")} | variables
     try:
         done = subprocess.run(
@@ -206,7 +214,8 @@ def main() -> None:
         old.unlink()
     try:
         wheel, source = build(DIST)
-        clients = build_clients(DIST)
+        print("compiling the clients, which can take ten minutes", flush=True)
+        clients = compile_clients(DIST)
         for packages in ([wheel, clients], [source]):
             with tempfile.TemporaryDirectory(prefix="qk") as folder:
                 check_installed(packages[0], Path(folder))

@@ -10,7 +10,10 @@ from typing import Any
 import pytest
 from packaging.version import Version
 
+import release
 from quorumkit import __version__
+from quorumkit.engines.bft.install import GETH
+from quorumkit.engines.go_cache import find_built, keep
 from quorumkit.util.commit import COMMIT_NAME, find_commit
 from release import ROOT, VERSION, disagreements
 from support.required import require
@@ -85,6 +88,19 @@ def test_development_version_is_not_released() -> None:
     extra = ["quorumkit-clients==1.3.0.dev0"]
     (line,) = disagreements("1.3.0.dev0", changelog=CHANGELOG, tags=[], clients_extra=extra, **versions)
     assert line.startswith("1.3.0.dev0 is a development version")
+
+
+def test_clients_of_a_release_do_not_come_from_the_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A release checks that the Go on PATH has the newest fixes, but an earlier Go may have filled the cache."""
+    monkeypatch.setenv("QUORUMKIT_CACHE", str(tmp_path / "cache"))
+    (earlier := tmp_path / "geth").write_text("built with an earlier Go")
+    GETH.path.parent.mkdir(parents=True)
+    keep(GETH.path, earlier, {"version": GETH.version, "sha256": "0"})
+    seen = []
+    monkeypatch.setattr(release, "build_clients", lambda _: seen.append(find_built(GETH, GETH.version)))
+    release.compile_clients(tmp_path)
+    assert seen == [None]
+    assert find_built(GETH, GETH.version) is not None
 
 
 def git(folder: Path, *words: str) -> str:
