@@ -1,6 +1,7 @@
 package statedb
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -72,8 +73,8 @@ type Store struct {
 
 // Sizes of the stores' caches, in bytes.
 const (
-	// The record of a block that changes 10,000 contracts has over a megabyte, and lookups of nearby keys read it too. It must fit
-	// into one shard of the cache beside the memtables' share, and a cache below 32 MiB has only four shards (internal/cache).
+	// The record of a block that changes 10,000 contracts has over a megabyte. It must fit into one shard of the cache beside the
+	// memtables' share, and a cache below 32 MiB has only four shards (internal/cache).
 	StateCache = 30 << 20
 	// Staged contracts and the journal have no large values, and are read in order.
 	SmallCache = 4 << 20
@@ -104,6 +105,10 @@ func OpenStore(directory string, secret []byte, cacheSize int64) (*Store, error)
 	for i := range options.Levels {
 		options.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
+	// The blocks' records get files of their own. Otherwise the lookup of a missing account reads the record that follows the last
+	// account, in each level of the database. Once these records no longer fit into the cache, each lookup unpacks megabytes.
+	records := pebble.KeyRange{Start: keyOf(blockKey), End: keyOf(blockKey + 1)}
+	options.Experimental.SpanPolicyFunc = pebble.MakeStaticSpanPolicyFunc(bytes.Compare, records, pebble.SpanPolicy{})
 	db, err := pebble.Open(directory, options)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", directory, err)
