@@ -37,7 +37,7 @@ __all__ = [
     "start_network",
 ]
 
-__version__ = "0.3.0"
+__version__ = "0.4.0.dev0"
 if "dev" in __version__ and (_commit := _find_commit(_Path(__file__).parent)):
     __version__ += f"+g{_commit}"
 

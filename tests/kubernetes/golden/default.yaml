@@ -7,8 +7,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -78,8 +78,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -115,8 +115,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   minAvailable: 7
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -148,8 +148,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 data:
   "join-secret": "c2VjcmV0"
@@ -162,8 +162,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 ---
 apiVersion: v1
@@ -174,8 +174,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 data:
   quorumkit.yaml: |
     format: 1
@@ -203,8 +203,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -223,8 +223,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -243,8 +243,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -263,8 +263,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -283,8 +283,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -303,8 +303,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -323,8 +323,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -343,8 +343,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -363,8 +363,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -383,8 +383,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -403,8 +403,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -429,8 +429,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   sessionAffinity: ClientIP
@@ -451,8 +451,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
     quorumkit.org/validators: "10"
     quorumkit.org/consensus: "bft"
   annotations:
@@ -496,7 +496,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: node
-          image: "quorumkit/node:0.3.0-geth1.17.12"
+          image: "quorumkit/node:0.4.0.dev0-geth1.17.12"
           imagePullPolicy: Never
           args: [/node, --exchange]
           env:
@@ -668,8 +668,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation
@@ -687,7 +687,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: verify
-      image: "quorumkit/node:0.3.0-geth1.17.12"
+      image: "quorumkit/node:0.4.0.dev0-geth1.17.12"
       imagePullPolicy: Never
       command: [quorumkit, verify, --timeout, "120"]
       args:

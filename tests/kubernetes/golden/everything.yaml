@@ -7,8 +7,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -47,8 +47,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -114,8 +114,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -151,8 +151,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   minAvailable: 3
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -179,8 +179,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 data:
   "join-secret": "c2VjcmV0"
@@ -193,8 +193,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 ---
 apiVersion: v1
@@ -205,8 +205,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 data:
   quorumkit.yaml: |
     format: 1
@@ -241,9 +241,9 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     grafana_dashboard: "1"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     grafana_folder: Ledgers
 data:
@@ -258,8 +258,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -278,8 +278,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -298,8 +298,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -318,8 +318,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -338,8 +338,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -358,8 +358,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -378,8 +378,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -402,8 +402,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     service.example/internal: "true"
 spec:
@@ -428,8 +428,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   selector:
     matchLabels:
@@ -516,8 +516,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
     quorumkit.org/validators: "5"
     quorumkit.org/consensus: "clique"
   annotations:
@@ -744,8 +744,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   ingressClassName: "nginx"
   tls:
@@ -772,8 +772,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   ingressClassName: "nginx"
   tls:
@@ -800,8 +800,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     ingress.example/auth-secret: second-bank
 spec:
@@ -830,8 +830,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   ingressClassName: "nginx"
   tls:
@@ -858,8 +858,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   ingressClassName: "nginx"
   tls:
@@ -886,8 +886,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   ingressClassName: "nginx"
   tls:
@@ -913,8 +913,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
     release: prometheus
 spec:
   groups:
@@ -927,8 +927,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
     release: prometheus
 spec:
   selector:
@@ -950,8 +950,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation

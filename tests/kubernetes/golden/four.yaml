@@ -7,8 +7,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -76,8 +76,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -113,8 +113,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   minAvailable: 3
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -140,8 +140,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 data:
   "join-secret": "c2VjcmV0"
@@ -154,8 +154,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 ---
 apiVersion: v1
@@ -166,8 +166,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 data:
   quorumkit.yaml: |
     format: 1
@@ -198,8 +198,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -218,8 +218,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -238,8 +238,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -258,8 +258,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -278,8 +278,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -302,8 +302,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   sessionAffinity: ClientIP
@@ -324,8 +324,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
     quorumkit.org/validators: "4"
     quorumkit.org/consensus: "clique"
   annotations:
@@ -369,7 +369,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: node
-          image: "quorumkit/node:0.3.0-geth1.13.15"
+          image: "quorumkit/node:0.4.0.dev0-geth1.13.15"
           imagePullPolicy: Never
           args: [/node, --exchange]
           env:
@@ -536,8 +536,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation
@@ -555,7 +555,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: verify
-      image: "quorumkit/node:0.3.0-geth1.13.15"
+      image: "quorumkit/node:0.4.0.dev0-geth1.13.15"
       imagePullPolicy: Never
       command: [quorumkit, verify, --timeout, "120"]
       args:

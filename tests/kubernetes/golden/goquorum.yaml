@@ -7,8 +7,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -78,8 +78,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -115,8 +115,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   minAvailable: 2
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -141,8 +141,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 data:
   "join-secret": "c2VjcmV0"
@@ -155,8 +155,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 ---
 apiVersion: v1
@@ -167,8 +167,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 data:
   quorumkit.yaml: |
     format: 1
@@ -203,8 +203,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -223,8 +223,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -243,8 +243,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -263,8 +263,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -289,8 +289,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     quorumkit.org/warning: Not for private transactions, as it leads to any node. Use
       the address of your own node.
@@ -314,8 +314,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
     quorumkit.org/validators: "3"
     quorumkit.org/consensus: "raft"
   annotations:
@@ -359,7 +359,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: node
-          image: "quorumkit/node:0.3.0-goquorum24.4.1"
+          image: "quorumkit/node:0.4.0.dev0-goquorum24.4.1"
           imagePullPolicy: Never
           args: [/node, --exchange]
           env:
@@ -531,8 +531,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation
@@ -550,7 +550,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: verify
-      image: "quorumkit/node:0.3.0-goquorum24.4.1"
+      image: "quorumkit/node:0.4.0.dev0-goquorum24.4.1"
       imagePullPolicy: Never
       command: [quorumkit, verify, --timeout, "120"]
       args:

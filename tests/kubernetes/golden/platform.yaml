@@ -7,10 +7,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -84,10 +84,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -123,10 +123,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   minAvailable: 3
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -152,10 +152,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     iam.example.org/role: quorum
 automountServiceAccountToken: false
@@ -168,10 +168,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 stringData:
   API_TOKEN: s3cret
@@ -185,10 +185,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 data:
   "join-secret": "c2VjcmV0"
@@ -201,10 +201,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 ---
 apiVersion: v1
@@ -215,10 +215,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 data:
   quorumkit.yaml: |
     format: 1
@@ -252,10 +252,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -274,10 +274,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -296,10 +296,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -318,10 +318,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -340,10 +340,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -366,11 +366,11 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
     expose: internal
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: LoadBalancer
   sessionAffinity: ClientIP
@@ -403,10 +403,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
     quorumkit.org/validators: "4"
     quorumkit.org/consensus: "clique"
   annotations:
@@ -483,7 +483,7 @@ spec:
             readOnlyRootFilesystem: true
       containers:
         - name: node
-          image: "quorumkit/node:0.3.0-geth1.13.15"
+          image: "quorumkit/node:0.4.0.dev0-geth1.13.15"
           imagePullPolicy: Never
           args: [/node, --exchange]
           env:
@@ -692,10 +692,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"
 spec:
@@ -736,10 +736,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   namespaceSelector:
     matchNames: ["default"]
@@ -769,10 +769,10 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ledger
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
     example.org/audited: "true"
     example.org/cost-centre: "4711"
-    helm.sh/chart: quorumkit-0.3.0
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation
@@ -801,7 +801,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: verify
-      image: "quorumkit/node:0.3.0-geth1.13.15"
+      image: "quorumkit/node:0.4.0.dev0-geth1.13.15"
       imagePullPolicy: Never
       command: [quorumkit, verify, --timeout, "120"]
       args:

@@ -7,8 +7,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -76,8 +76,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   podSelector:
     matchLabels:
@@ -113,8 +113,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   minAvailable: 3
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -140,8 +140,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 type: Opaque
 ---
 apiVersion: v1
@@ -152,8 +152,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 data:
   quorumkit.yaml: |
     format: 1
@@ -184,8 +184,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -204,8 +204,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -224,8 +224,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -244,8 +244,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -264,8 +264,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -284,8 +284,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   selector:
@@ -304,8 +304,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -328,8 +328,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
 spec:
   type: ClusterIP
   sessionAffinity: ClientIP
@@ -350,8 +350,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
     quorumkit.org/validators: "4"
     quorumkit.org/consensus: "clique"
 spec:
@@ -394,7 +394,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: node
-          image: "quorumkit/node:0.3.0-geth1.13.15"
+          image: "quorumkit/node:0.4.0.dev0-geth1.13.15"
           imagePullPolicy: Never
           args: [/node, --exchange]
           env:
@@ -559,8 +559,8 @@ metadata:
     app.kubernetes.io/instance: mynet
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: quorumkit
-    app.kubernetes.io/version: 0.3.0-geth1.17.12
-    helm.sh/chart: quorumkit-0.3.0
+    app.kubernetes.io/version: 0.4.0.dev0-geth1.17.12
+    helm.sh/chart: quorumkit-0.4.0-dev0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation
@@ -578,7 +578,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: verify
-      image: "quorumkit/node:0.3.0-geth1.13.15"
+      image: "quorumkit/node:0.4.0.dev0-geth1.13.15"
       imagePullPolicy: Never
       command: [quorumkit, verify, --timeout, "120"]
       args:
