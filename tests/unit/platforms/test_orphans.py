@@ -7,8 +7,8 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -17,8 +17,7 @@ from quorumkit.engines.process_spec import MARK
 from quorumkit.node.control import INFO_NAME
 from quorumkit.platforms import node_program
 from quorumkit.platforms.node_program import NodeProgram, NodePrograms
-
-_SLEEP = "import time; time.sleep(300)"
+from support.idle_processes import idle_process
 
 
 @pytest.fixture
@@ -36,18 +35,15 @@ def processes(node: Path) -> Iterator[dict[str, subprocess.Popen[bytes]]]:
 
     def start(*words: str, mark: str = "", cwd: Path = node) -> subprocess.Popen[bytes]:
         environment = os.environ | ({MARK: mark} if mark else {})
-        return subprocess.Popen([sys.executable, "-c", _SLEEP, *words], cwd=cwd, env=environment)
+        return stack.enter_context(idle_process(*words, cwd=cwd, env=environment))
 
-    made = {
-        "of a group": start(mark="bridge"),
-        "of an earlier version": start("--datadir", "data"),
-        "somebody's": start(),
-        "another network's": start("--datadir", "data", cwd=node.parent, mark="geth"),
-    }
-    yield made
-    for process in made.values():
-        process.kill()
-        process.wait()
+    with ExitStack() as stack:
+        yield {
+            "of a group": start(mark="bridge"),
+            "of an earlier version": start("--datadir", "data"),
+            "somebody's": start(),
+            "another network's": start("--datadir", "data", cwd=node.parent, mark="geth"),
+        }
 
 
 def test_orphans_of_the_nodes_are_stopped(node: Path, processes: dict[str, subprocess.Popen[bytes]]) -> None:
@@ -68,20 +64,17 @@ def test_program_of_a_deleted_directory_is_stopped_and_a_moved_one_is_not(tmp_pa
     state = node / ".state"
     state.mkdir(parents=True)
     program = NodeProgram(state, [node], network=tmp_path)
-    with program.log_path.open("wb") as log:
-        process = subprocess.Popen([sys.executable, "-c", _SLEEP, "node", "run", "--state", str(state)], stdout=log)
-    client = subprocess.Popen([sys.executable, "-c", _SLEEP], cwd=node, env=os.environ | {MARK: "geth"})
-    try:
+    with (
+        program.log_path.open("wb") as log,
+        idle_process("node", "run", "--state", str(state), stdout=log) as process,
+        idle_process(cwd=node, env=os.environ | {MARK: "geth"}) as client,
+    ):
         if moved:
             node.rename(tmp_path / "elsewhere")
         else:
             shutil.rmtree(node)
         ended = asyncio.run(NodePrograms({"node1": program}).end([program], lambda *_: None))
         assert (ended, process.poll() is None, client.poll() is None) == (not moved, moved, moved)
-    finally:
-        for one in (process, client):
-            one.kill()
-            one.wait()
 
 
 @pytest.mark.parametrize("proc", ["/proc", "/nowhere"])

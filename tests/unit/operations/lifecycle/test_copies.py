@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
-import subprocess
-import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -27,6 +23,7 @@ from quorumkit.platforms.processes import ProcessPlatform
 from quorumkit.platforms.reservations import open_reservations
 from quorumkit.util.files import to_json
 from quorumkit.util.reporting import silent
+from support.idle_processes import idle_process
 from support.samples import fixed_addresses, spec_of
 
 
@@ -38,18 +35,13 @@ def program_of(directory: NetworkDirectory) -> NodeProgram:
 def running(generated: NetworkDirectory) -> Iterator[NetworkDirectory]:
     """A network whose node program appears to be running."""
     reserve_start(generated)
-    code = "import time; print('up', flush=True); time.sleep(600)"
-    words = [sys.executable, "-c", code, "node", "run", "--state", str(generated.state)]
+    words = ["node", "run", "--state", str(generated.state)]
     # Opens the socket and the log too, because setting the system clock changes a process's creation time.
     (generated.state / "control.sock").touch()
-    with program_of(generated).log_path.open("ab") as log, subprocess.Popen(words, stdout=log) as process:
+    with program_of(generated).log_path.open("ab") as log, idle_process(*words, stdout=log) as process:
         created = psutil.Process(process.pid).create_time()
         (generated.state / "supervisor.json").write_bytes(to_json({"pid": process.pid, "created": created}))
-        while not log.tell() and process.poll() is None:  # before that, its command line may not be there yet
-            time.sleep(0.01)
-            log.seek(0, os.SEEK_END)
         yield generated
-        process.kill()
 
 
 def copied(directory: NetworkDirectory, path: Path) -> NetworkDirectory:
@@ -93,9 +85,8 @@ def test_program_is_found_after_a_restore_over_its_directory(
     """`down` used to report a stop, and a second program then started with the same keys."""
     program = program_of(generated)
     generated.state.mkdir(exist_ok=True)
-    code = "import time; print('up', flush=True); time.sleep(600)"
-    words = [sys.executable, "-c", code, "node", "run", "--state", str(generated.state)]
-    with program.log_path.open("ab") as log, subprocess.Popen(words, stdout=log) as process:
+    words = ["node", "run", "--state", str(generated.state)]
+    with program.log_path.open("ab") as log, idle_process(*words, stdout=log) as process:
         (generated.state / "control.sock").touch()
         program.log_path.unlink()
         program.log_path.touch()
@@ -105,7 +96,6 @@ def test_program_is_found_after_a_restore_over_its_directory(
         moved = NetworkDirectory(generated.path.rename(tmp_path / "moved"))
         generate(generated, spec_of(3, 1), fixed_addresses, silent)
         others = program_of(generated).process()
-        process.kill()
     assert found and found.pid == process.pid
     assert others is None, "of a network that was made where this one was"
     assert program_of(moved).process() is None
@@ -128,12 +118,11 @@ def test_copy_starts_when_the_network_is_down(generated: NetworkDirectory, tmp_p
 
 def test_one_of_two_concurrent_starts_is_refused(generated: NetworkDirectory, tmp_path: Path) -> None:
     copy = copied(generated, tmp_path / "copy")
-    with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(600)"]) as process:
+    with idle_process() as process:
         with open_reservations(generated.path) as register:
             register.mine.starting = process.pid, psutil.Process(process.pid).create_time()
         with pytest.raises(NodeError, match="has the same keys"):
             reserve_start(copy)
-        process.kill()
     reserve_start(copy)
 
 
@@ -166,15 +155,11 @@ def test_nodes_removed_from_the_spec_are_stopped(tmp_path: Path) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
     state = directory.node("node3") / ".state"
     state.mkdir(parents=True)
-    words = [sys.executable, "-c", "import time; time.sleep(600)", "node", "run", "--state", str(state)]
-    with subprocess.Popen(words) as process:
+    with idle_process("node", "run", "--state", str(state)) as process:
         created = psutil.Process(process.pid).create_time()
         (state / "supervisor.json").write_bytes(to_json({"pid": process.pid, "created": created}))
         runtime = ProcessPlatform(directory, spec)
-        try:
-            assert asyncio.run(runtime.units())
-            assert asyncio.run(runtime.stop(None, silent))
-            assert not psutil.pid_exists(process.pid)
-        finally:
-            process.kill()
+        assert asyncio.run(runtime.units())
+        assert asyncio.run(runtime.stop(None, silent))
+        assert not psutil.pid_exists(process.pid)
     assert not asyncio.run(runtime.units())
